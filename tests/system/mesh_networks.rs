@@ -216,9 +216,7 @@ async fn a_realm_on_one_port(protocol: &str, to_server: &str, between_homes: &st
     let mut hosts: Vec<Host> = Vec::new();
     for (index, kind) in kinds.into_iter().enumerate() {
         let site = if index == 0 { first.clone() } else { kind.site(&mut network, &first)? };
-        let open = format!("iif lo accept; {protocol} dport 4400 accept; {protocol} sport 4400 accept");
-        let chain = format!("chain input {{ type filter hook input priority 0; policy drop; {open}; }}");
-        User::at(&site.place)?.ok(&format!("nft 'table inet one_port {{ {chain}; }}'")).await?;
+        network.only_port(&site, protocol, 4400)?;
 
         let name = format!("host{index}");
         let new = Host::start(&name, &site, &operator).await?;
@@ -257,16 +255,10 @@ async fn a_link_moves_to_tls_if_its_path_drops_large_datagrams() -> Result<()> {
     one.calls(&other).await?;
     one.path_becomes(&other, &["quic"]).await?;
 
-    // The packets of a handshake have a long header, whose first bit is set.
-    let rule = "udp length > 1000 @th,64,1 0 drop";
-    other
-        .user
-        .ok(&format!("nft 'table inet large {{ chain input {{ type filter hook input priority 0; {rule}; }}; }}'"))
-        .await?;
-    let _publisher = one.user.start("while true; do sinew pub to.other $(printf %04000d 0); sleep 0.2; done")?;
-
-    one.path_becomes(&other, &["tls"]).await?;
-    one.user.ok("sinew call echo.other $(printf %04000d 0)").await.map(drop)
+    network.lose_large_datagrams(&sites[1])?;
+    let large = "x".repeat(4_000);
+    one.user.until(&format!("sinew call echo.other {large}"), 0, &large).await?;
+    one.path_becomes(&other, &["tls"]).await.map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread")]

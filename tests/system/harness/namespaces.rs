@@ -18,6 +18,8 @@ use tun_tap::{Iface, Mode};
 
 use crate::Line;
 
+const INPUT: &str = "type filter hook input priority 0";
+
 /// What every namespace of a test begins with.
 const PREFIX: &str = "sinew-";
 
@@ -249,6 +251,20 @@ impl Network {
     pub fn lose(&self, hosts: &[Site], per_cent: u8) -> Result<()> {
         let rule = format!("add rule inet sinew loss numgen random mod 100 < {per_cent} counter drop");
         hosts.iter().try_for_each(|host| nft(name_of(host)?, &rule))
+    }
+
+    /// From now on this host hears other hosts only on one port of `protocol`, and from that port of theirs.
+    pub fn only_port(&self, host: &Site, protocol: &str, port: u16) -> Result<()> {
+        let open = format!("iif lo accept; {protocol} dport {port} accept; {protocol} sport {port} accept");
+        nft(name_of(host)?, &format!("table inet port {{ chain input {{ {INPUT}; policy drop; {open}; }}; }}"))
+    }
+
+    /// From now on this host gets no large QUIC packets, except those of handshakes, whose first bit is set.
+    pub fn lose_large_datagrams(&self, host: &Site) -> Result<()> {
+        nft(
+            name_of(host)?,
+            &format!("table inet large {{ chain input {{ {INPUT}; udp length > 1000 @th,64,1 0 drop; }}; }}"),
+        )
     }
 
     /// From now on these hosts hear nothing but TCP, as behind many a firewall.

@@ -29,6 +29,7 @@
 #![warn(missing_docs)]
 
 mod address;
+mod black_hole;
 mod budget;
 mod carrier;
 mod certificate;
@@ -78,6 +79,7 @@ mod writability;
 mod writer;
 
 pub use address::{Address, AddressError, DEFAULT_PORT, Transport, WebAddress};
+pub use black_hole::{BlackHole, Losses};
 pub use budget::{HandshakeBudget, HandshakeTurn};
 pub use carrier::{ByteStream, byte_stream};
 #[cfg(feature = "fuzzing")]

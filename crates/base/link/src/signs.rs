@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quinn::Connection;
 
-use crate::{probe, quic, socket};
+use crate::{Losses, probe, quic, socket};
 
 /// Signs of life of a peer other than complete frames. Cheap to clone and to poll.
 ///
@@ -77,6 +77,12 @@ impl Signs {
     /// acknowledges data even for a stopped process.
     pub fn received(&self) -> Option<u64> {
         self.quic.as_ref().map(|connection| connection.stats().udp_rx.datagrams)
+    }
+
+    /// What QUIC has sent and lost so far. Nothing for other transports.
+    pub fn losses(&self) -> Losses {
+        let stats = self.quic.as_ref().map(Connection::stats).unwrap_or_default();
+        Losses { sent: stats.udp_tx.bytes, lost: stats.path.lost_bytes }
     }
 
     /// Probes whether a QUIC peer's port is closed, which means that its process has died. Always false for other

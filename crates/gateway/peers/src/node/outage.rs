@@ -40,7 +40,7 @@ impl Loss {
             End::Refused(_) | End::Closed(Refusal::Draining) | End::Goodbye(Refusal::Draining) => Self::Final,
             End::Closed(_) | End::Goodbye(_) => Self::Planned,
             End::Silent(_) => Self::Silence,
-            End::Broken(LinkError::TimedOut) => Self::Broken,
+            End::Broken(LinkError::TimedOut | LinkError::Transport(_)) => Self::Broken,
             End::Eof | End::Broken(_) if path.is_direct() => Self::HungUp,
             End::Eof | End::Broken(_) => Self::Broken,
         }

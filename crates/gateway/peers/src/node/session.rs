@@ -10,7 +10,7 @@ use sinew_connection::{
     CLOSE_TIMEOUT, Connection, End, Greeting, Handler, LinkClock, Liveness, Outgoing, Pace, SHORT_CLOSE_TIMEOUT, Wrote,
     overflow, sleep_until, write_paced,
 };
-use sinew_link::Signs;
+use sinew_link::{BlackHole, LinkError, Signs};
 use sinew_membership::tags;
 use sinew_observe::next_tick;
 use sinew_overlay::Path;
@@ -174,6 +174,7 @@ async fn serve(
         heard: now,
         signs: reader.signs(),
         last_signs: 0,
+        black_hole: BlackHole::new(now),
         round_trip,
         ping: None,
         pings: 0,
@@ -235,6 +236,7 @@ struct Session<'a> {
     signs: Signs,
     /// The total of `signs` at the last check.
     last_signs: u64,
+    black_hole: BlackHole,
     /// Measured by the greeting and by pings. Unlike the transport's, it includes the way beyond a relay.
     round_trip: RoundTrip,
     /// When the last ping was sent. `None` once its pong has arrived.
@@ -368,6 +370,9 @@ impl Session<'_> {
         } else {
             (config.keep_alive, config.keep_alive)
         };
+        if self.black_hole.is_found(|| self.signs.losses(), now) {
+            return Err(End::Broken(LinkError::Transport("the path drops its large packets".to_owned())));
+        }
         // A QUIC acknowledgement or part of a frame also shows that the peer runs.
         let signs = self.signs.total();
         if std::mem::replace(&mut self.last_signs, signs) != signs {
