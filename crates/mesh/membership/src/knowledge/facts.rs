@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use sinew_wire::PeerId;
 
 use super::member::{AbsentMember, Contact, KeyStorage, Loss, Memory, Source, Subscriptions, Traits};
 use super::unsteady::Unsteady;
-use crate::membership::Membership;
+use crate::record::Record;
 
 /// For how long an unreachable node whose services are unknown counts as a possible provider of all.
 pub const UNKNOWN_TIME: Duration = Duration::from_secs(60);
@@ -240,11 +241,11 @@ impl Knowledge {
         }
     }
 
-    /// Gives the lost members the records that the membership has of them.
-    pub fn take_records(&mut self, membership: &Membership) {
-        for (peer, loss) in &mut self.lost {
-            loss.record =
-                membership.member(peer).filter(|member| member.has_failed()).map(|member| member.record().clone());
+    /// Gives the lost members their records: those of the members that the membership has as failed.
+    pub fn take_records<'a>(&mut self, failed: impl Iterator<Item = &'a Arc<Record>>) {
+        self.lost.values_mut().for_each(|loss| loss.record = None);
+        for record in failed {
+            self.lost.entry(record.peer()).and_modify(|loss| loss.record = Some(Arc::clone(record)));
         }
     }
 

@@ -147,7 +147,7 @@ impl Member {
     }
 
     /// A signed goodbye outweighs a verdict, whichever came first.
-    pub(crate) fn has_failed(&self) -> bool {
+    pub(super) fn has_failed(&self) -> bool {
         self.status == Status::Down(DownReason::Failed) && !self.record.left
     }
 

@@ -686,7 +686,7 @@ impl Driver {
         self.context.learn(|knowledge| {
             knowledge.failed(peer, services, Instant::now());
             knowledge.had_subscriptions(&peer, subscriptions);
-            knowledge.take_records(&self.membership);
+            knowledge.take_records(self.membership.failed().map(sinew_membership::Member::record));
         });
     }
 

@@ -53,7 +53,9 @@ impl Driver {
 
             self.membership.set_partners(partners::of(&self.context, self.last_snapshot));
             self.review();
-            self.context.note(|knowledge| knowledge.take_records(&self.membership));
+            self.context.note(|knowledge| {
+                knowledge.take_records(self.membership.failed().map(sinew_membership::Member::record))
+            });
         }
     }
 }
