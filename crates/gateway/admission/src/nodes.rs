@@ -158,15 +158,7 @@ impl NodeGate {
         if let Some((node, _)) = known.get_mut(&key) {
             node.is_forgotten = true;
         } else if let Some((_, Entry::Node(name, _))) = access.signed().and_then(|signed| signed.list().by_key(key)) {
-            let name = name.to_string();
-            let node = KnownNode {
-                key,
-                name,
-                certificate: None,
-                addresses: Vec::new(),
-                unsaved_key: false,
-                is_forgotten: true,
-            };
+            let node = KnownNode { is_forgotten: true, ..KnownNode::new(key, name.to_string(), None) };
             known.insert(key, (node, Instant::now()));
         }
     }

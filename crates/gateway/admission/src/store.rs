@@ -22,6 +22,13 @@ pub struct KnownNode {
     pub is_forgotten: bool,
 }
 
+impl KnownNode {
+    /// A node of which nothing else is known.
+    pub const fn new(key: PeerId, name: String, certificate: Option<Certificate>) -> Self {
+        Self { key, name, certificate, addresses: Vec::new(), unsaved_key: false, is_forgotten: false }
+    }
+}
+
 /// The stored state. Nothing in it has been verified.
 #[derive(Debug, Default)]
 pub struct StoredAccess {

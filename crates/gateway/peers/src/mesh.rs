@@ -90,15 +90,8 @@ impl Mesh {
         let MeshParts { config, mut info, signer, overlay, events, calls, dialer, metrics, .. } = parts;
         let (pool, requests) = Pool::new();
         let (commands, receiver) = mpsc::channel(COMMANDS);
-        let context = Arc::new(Context::new(
-            config,
-            &info,
-            pool,
-            overlay,
-            dialer,
-            (calls, parts.discovery.clone(), parts.knowledge),
-            metrics,
-        ));
+        let shared = (calls, parts.discovery, parts.knowledge);
+        let context = Arc::new(Context::new(config, &info, pool, overlay, dialer, shared, metrics));
         info.data = tags::append(info.data, &context.tags.borrow());
 
         // An embedded node has a client from its start.
@@ -110,7 +103,7 @@ impl Mesh {
         crate::realm::listings::connect(&context);
         let pubsub = parts.pubsub.clone();
         let join = start_join(&context, pubsub.clone(), commands.clone());
-        let services = (parts.pubsub, parts.discovery, parts.changes);
+        let services = (parts.pubsub, parts.changes);
         let driver =
             Driver::new(Arc::clone(&context), membership, services, parts.client_addresses, join.on_first_member());
         context.tasks.spawn(driver.run(events, receiver));

@@ -64,14 +64,7 @@ fn failed_or_known(state: &State, lost: Vec<LostPeer>) -> impl Iterator<Item = K
     let mut known = state.control.nodes.known();
     known.retain(|node| lost.iter().any(|peer| peer.info.peer == node.key) || !state.control.nodes.is_transient(node));
     // Under an open list, a failed member need not have joined.
-    let failed = lost.into_iter().map(|peer| KnownNode {
-        key: peer.info.peer,
-        name: peer.name.unwrap_or_default(),
-        certificate: None,
-        addresses: Vec::new(),
-        unsaved_key: false,
-        is_forgotten: false,
-    });
+    let failed = lost.into_iter().map(|peer| KnownNode::new(peer.info.peer, peer.name.unwrap_or_default(), None));
     known.into_iter().chain(failed)
 }
 

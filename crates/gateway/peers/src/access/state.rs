@@ -407,15 +407,7 @@ impl State {
         // The nodes of the last run are not checked until there is a list.
         self.access().signed().ok_or(Refusal::NoList)?;
 
-        let name = certificate.name.to_string();
-        self.control.nodes.admit(KnownNode {
-            key,
-            name,
-            certificate: Some(certificate),
-            addresses: Vec::new(),
-            unsaved_key: false,
-            is_forgotten: false,
-        })
+        self.control.nodes.admit(KnownNode::new(key, certificate.name.to_string(), Some(certificate)))
     }
 
     /// The proof that a node's key or invite is revoked.

@@ -19,7 +19,7 @@ use sinew_membership::{
 };
 use sinew_overlay::{self as overlay, Purpose, RequestError};
 use sinew_pubsub::{NodeInterest, Overlooked, PubSub};
-use sinew_services::find::{Discovery, LocalChanges};
+use sinew_services::find::LocalChanges;
 use sinew_topic::Pattern;
 use sinew_wire::PeerId;
 use tokio::sync::{mpsc, oneshot};
@@ -79,7 +79,6 @@ pub(crate) struct Driver {
     context: Arc<Context>,
     membership: Membership,
     pubsub: PubSub,
-    discovery: Discovery,
     changes: LocalChanges,
     /// Where our client listeners can be reached.
     data: ClientAddresses,
@@ -109,7 +108,7 @@ impl Driver {
     pub(crate) fn new(
         context: Arc<Context>,
         membership: Membership,
-        (pubsub, discovery, changes): (PubSub, Discovery, LocalChanges),
+        (pubsub, changes): (PubSub, LocalChanges),
         data: ClientAddresses,
         on_first_member: FirstMember,
     ) -> Self {
@@ -119,7 +118,6 @@ impl Driver {
             context,
             membership,
             pubsub,
-            discovery,
             changes,
             data,
             away: HashMap::new(),
@@ -414,7 +412,7 @@ impl Driver {
         let now = Instant::now();
 
         // A node that is cut off from a large realm must not turn to the DHT as soon as it returns.
-        self.discovery.set_members(self.context.members.len() + self.away.len());
+        self.context.discovery.set_members(self.context.members.len() + self.away.len());
 
         let probes = self.membership.probes();
         let has_changed = self.context.knowledge.send_if_modified(|knowledge| knowledge.review(probes, now));
@@ -553,7 +551,7 @@ impl Driver {
         self.insert(before.back(record));
         // Discovery dropped its services when it failed. Pub/sub has kept its subscriptions.
         for (name, instances) in self.services_of(&peer) {
-            self.discovery.remote_changed(peer, name, Some(instances));
+            self.context.discovery.remote_changed(peer, name, Some(instances));
         }
     }
 
@@ -606,7 +604,7 @@ impl Driver {
 
     /// Call it while discovery still has the services of a member that has restarted without a drain.
     fn note_restart(&self, peer: PeerId) {
-        let (services, now) = (self.discovery.services_of(peer), Instant::now());
+        let (services, now) = (self.context.discovery.services_of(peer), Instant::now());
         self.context.learn(|knowledge| knowledge.restarted(peer, services, now + RECONNECT_TIME, now));
     }
 
@@ -660,7 +658,7 @@ impl Driver {
         if reason != Some(DownReason::Failed) {
             self.note_end(peer, reason);
         }
-        self.discovery.remote_gone(peer);
+        self.context.discovery.remote_gone(peer);
         self.context.metrics.peers.set(self.context.members.len() as i64);
         if reason == Some(DownReason::Failed) {
             self.context.overlay.disconnect(peer);
@@ -734,7 +732,7 @@ impl Driver {
                     Some(Value::Service(ServiceSummary { instances })) => Some(instances),
                     _ => None,
                 };
-                self.discovery.remote_changed(peer, &name, instances);
+                self.context.discovery.remote_changed(peer, &name, instances);
             }
         }
     }
