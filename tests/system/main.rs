@@ -9,6 +9,7 @@ mod mesh_nat;
 mod mesh_networks;
 mod mesh_partition;
 mod mesh_reach;
+mod mesh_upgrade;
 mod network;
 mod slow_link;
 mod sums;
