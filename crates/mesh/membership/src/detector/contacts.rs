@@ -13,7 +13,7 @@ const MAX_PROBES: usize = 128;
 const DISTANCE_SAMPLES: usize = 8;
 
 /// The round trip of a member whose connection may have to wait for others on a thin link.
-const SLOW_ROUND_TRIP: Duration = Duration::from_millis(2_500);
+pub(super) const SLOW_ROUND_TRIP: Duration = Duration::from_millis(2_500);
 
 /// One probe of one member.
 #[derive(Debug, Clone, Copy)]

@@ -374,7 +374,19 @@ mod tests {
 
     #[test]
     fn a_node_that_hears_nothing_after_changing_its_identity_still_detects_failures() {
-        assert!(time_to_verdict(1, Duration::ZERO, Detector::renew) < Duration::from_secs(10));
+        let verdict = time_to_verdict(1, Duration::ZERO, |detector| {
+            let (peer, now) = (id(1).peer, detector.next_deadline());
+            detector.contacts.probed(contacts::Probe { peer, number: 0, sent: now });
+            detector.contacts.answered(peer, 0, now);
+            detector.renew();
+        });
+        assert!(verdict < Duration::from_secs(10), "{verdict:?}");
+    }
+
+    #[test]
+    fn a_member_of_a_small_realm_at_an_unknown_distance_gets_the_time_of_a_thin_path() {
+        let verdict = time_to_verdict(1, Duration::ZERO, |_| {});
+        assert!((15..18).contains(&verdict.as_secs()), "{verdict:?}");
     }
 
     #[test]

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use sinew_wire::PeerId;
 use sinew_wire::round_trip::patience;
 
+use super::contacts::SLOW_ROUND_TRIP;
 use super::state::{Rumour, Suspicion};
 use super::{Detector, DetectorEvent};
 use crate::packet::{Message, State, SwimId, Update};
@@ -135,8 +136,14 @@ impl Detector {
         let time = patience(self.patience(self.config.suspicion, peer), round_trip);
         let silent_since = self.contacts.last_heard(peer).map_or(suspicion.since, |at| at.max(suspicion.since));
 
+        // A small realm measures every member at once. So this one is still connecting, perhaps over a thin path.
+        let is_distance_unknown =
+            !self.is_large() && !self.contacts.is_measured(peer) && suspicion.round_trip.is_zero();
+
         let end = if suspicion.is_declared {
             silent_since + time * 3 / 4
+        } else if suspicion.is_own && is_distance_unknown {
+            silent_since + patience(time, SLOW_ROUND_TRIP)
         } else if suspicion.is_own {
             silent_since + time
         } else {
