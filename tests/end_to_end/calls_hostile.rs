@@ -47,6 +47,7 @@ fn request(call: u64, name: &str) -> Request<'_> {
         flags: Flags::default(),
         strategy: Strategy::Balanced,
         hides_failures: false,
+        inquiry: None,
         priority: 0,
         target: 0,
         caller: PeerId::from_public_key([0; 32]),

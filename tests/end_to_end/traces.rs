@@ -78,9 +78,12 @@ async fn take(
     let body = request.into_body().collect().await?.to_bytes();
     for of_node in ExportTraceServiceRequest::decode(body)?.resource_spans {
         let resource = of_node.resource.context("a resource")?;
-        ensure!(text(&resource.attributes, "service.name") == "sinew");
+        let service = text(&resource.attributes, "service.name");
         let node = text(&resource.attributes, "service.instance.id");
         for span in of_node.scope_spans.into_iter().flat_map(|scope| scope.spans) {
+            let procedure = text(&span.attributes, "rpc.method");
+            let expected = procedure.rsplit_once('.').map_or(&*procedure, |(front, _)| front);
+            ensure!(service == if procedure.is_empty() { "sinew" } else { expected }, "{service}: {}", span.name);
             taken.send((node.clone(), span)).await?;
         }
     }

@@ -198,6 +198,7 @@ mod relocate;
 mod report;
 mod request;
 mod results;
+mod schema;
 mod search;
 mod serve;
 mod services;
@@ -231,6 +232,7 @@ pub use messages::Messages;
 pub use publisher::Publisher;
 pub use received::{Message, MessageRef, Run, RunIntoIter, RunIter};
 pub use report::Report;
+pub use schema::{Description, Schema};
 #[doc(hidden)]
 pub use serve::FailureReference;
 pub use serve::{IntoResponse, ItemSender, Items, Request, Response, ServeBuilder, Serving};

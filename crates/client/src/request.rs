@@ -45,7 +45,9 @@ impl CallBuilder {
     /// Those of [`CallBuilder::send`]. [`CallError::NoProvider`] means that there is no subscriber either. A reply with
     /// the header `Nats-Service-Error-Code` becomes [`CallError::Application`].
     pub async fn request(mut self, body: impl Into<Bytes> + Send) -> Result<Reply, CallError> {
-        if self.instance.is_some() {
+        // A subscriber is no instance, and has no version.
+        let version = sinew_wire::rollout::requested_version(Headers::decode(&self.headers).unwrap_or_default());
+        if self.instance.is_some() || version != Ok(None) {
             return self.send(body).await;
         }
 

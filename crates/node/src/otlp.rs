@@ -31,6 +31,9 @@ use crate::metrics::reader;
 /// Interval of polling for new spans.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The service of the spans that belong to no procedure.
+const OWN_SERVICE: &str = "sinew";
+
 /// Spans in one request.
 const BATCH: usize = 512;
 
@@ -75,7 +78,8 @@ impl Otlp {
         register_metrics(spans, &counts, &handles.queues, readings);
         let refused = Refused::default();
         let exporting = ExportTask {
-            exporter: Arc::new(exporter(endpoint, handles, refused.clone()).map_err(failed)?),
+            exporter: Arc::new(exporter(endpoint, refused.clone()).map_err(failed)?),
+            node: node_attributes(handles),
             refused,
             spans: spans.clone(),
             backlog: VecDeque::new(),
@@ -103,7 +107,9 @@ impl Drop for Otlp {
 
 /// Sends one batch at a time. New spans collect in the ring buffer, which drops the oldest when full.
 struct ExportTask {
+    /// Shared only with the request in flight.
     exporter: Arc<SpanExporter>,
+    node: Vec<KeyValue>,
     /// Spans that the collector rejected in the current request.
     refused: Refused,
     spans: Spans,
@@ -148,9 +154,16 @@ impl ExportTask {
     fn next_batch(&mut self) -> usize {
         if self.backlog.is_empty() {
             self.backlog = self.spans.take().items;
+            self.backlog.make_contiguous().sort_by(|one, other| service(one).cmp(service(other)));
         }
-        if self.request.is_none() && !self.backlog.is_empty() {
-            let batch: Vec<SpanData> = self.backlog.drain(..BATCH.min(self.backlog.len())).map(data).collect();
+        if self.request.is_none()
+            && let Some(name) = self.backlog.front().map(service)
+            && let Some(exporter) = Arc::get_mut(&mut self.exporter)
+        {
+            // The exporter gives all spans of a request the same service.
+            exporter.set_resource(&resource(name, &self.node));
+            let count = self.backlog.iter().take(BATCH).take_while(|span| service(span) == name).count();
+            let batch: Vec<SpanData> = self.backlog.drain(..count).map(data).collect();
             let (spans, exporter) = (batch.len(), Arc::clone(&self.exporter));
             let request = async move {
                 match timeout(REQUEST_TIMEOUT, exporter.export(batch)).await {
@@ -188,28 +201,42 @@ async fn answer(request: &mut Option<Request>) -> (usize, Result<(), String>) {
     }
 }
 
-fn exporter(endpoint: &str, handles: &Handles, refused: Refused) -> Result<SpanExporter, ExporterBuildError> {
+fn exporter(endpoint: &str, refused: Refused) -> Result<SpanExporter, ExporterBuildError> {
     // Use the standard path unless the endpoint has one.
     let has_path = endpoint.trim_start_matches("http://").trim_end_matches('/').contains('/');
     let url = if has_path { endpoint.to_owned() } else { format!("{}/v1/traces", endpoint.trim_end_matches('/')) };
     // Only the timeout limits retries.
     let retries = RetryPolicy::recommended().with_max_retries(usize::MAX);
-    let mut exporter = SpanExporter::builder()
+    SpanExporter::builder()
         .with_http()
         .with_http_client(Collector::new(refused))
         .with_retry_policy(retries)
         .with_endpoint(url)
         .with_timeout(REQUEST_TIMEOUT)
-        .build()?;
-    let resource = Resource::builder_empty()
-        .with_service_name("sinew")
-        .with_attribute(KeyValue::new("service.version", env!("CARGO_PKG_VERSION")))
-        .with_attribute(KeyValue::new("service.instance.id", handles.node.to_string()))
-        .with_attribute(KeyValue::new("sinew.node.name", handles.name.clone()))
-        .with_attribute(KeyValue::new("sinew.realm", handles.realm_name.clone()))
-        .with_attribute(KeyValue::new("sinew.region", handles.region.clone()));
-    exporter.set_resource(&resource.build());
-    Ok(exporter)
+        .build()
+}
+
+/// The service that a trace viewer shows a span under: `orders` for a call to `orders.create`.
+fn service(span: &Span) -> &str {
+    match span.kind {
+        SpanKind::Call | SpanKind::Serve => span.name.rsplit_once('.').map_or(&span.name, |(service, _)| service),
+        SpanKind::Publish | SpanKind::Deliver => OWN_SERVICE,
+    }
+}
+
+fn node_attributes(handles: &Handles) -> Vec<KeyValue> {
+    vec![
+        KeyValue::new("service.instance.id", handles.node.to_string()),
+        KeyValue::new("sinew.node.name", handles.name.clone()),
+        KeyValue::new("sinew.realm", handles.realm_name.clone()),
+        KeyValue::new("sinew.region", handles.region.clone()),
+    ]
+}
+
+fn resource(service: &str, node: &[KeyValue]) -> Resource {
+    let version = (service == OWN_SERVICE).then(|| KeyValue::new("service.version", env!("CARGO_PKG_VERSION")));
+    let attributes = node.iter().cloned().chain(version);
+    Resource::builder_empty().with_service_name(service.to_owned()).with_attributes(attributes).build()
 }
 
 /// Converts a span, following OpenTelemetry's attribute conventions for messaging and RPC.

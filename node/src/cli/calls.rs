@@ -7,6 +7,7 @@ use std::time::Duration;
 use clap::builder::ArgPredicate;
 use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 use sinew_node::parse_duration;
+use sinew_wire::rollout::parse_weight;
 
 use super::common::AdminFlags;
 use super::values::{parse_count, parse_header, parse_pair, parse_short_header, parse_topic};
@@ -57,6 +58,9 @@ pub(crate) struct Call {
     /// Call only this provider, by its id or instance number in `sinew svc get --json`
     #[arg(long, env = "SINEW_CALL_INSTANCE", hide_env = true, value_name = "ID", conflicts_with_all = ["key", "strategy"])]
     pub(crate) instance: Option<String>,
+    /// Call only providers with this metadata `version`
+    #[arg(long, env = "SINEW_CALL_FOR_VERSION", hide_env = true, value_name = "VERSION")]
+    pub(crate) for_version: Option<String>,
     /// Header of the call; may be repeated
     #[arg(long, value_name = "K=V", value_parser = parse_header)]
     pub(crate) header: Vec<(String, String)>,
@@ -171,6 +175,9 @@ pub(crate) struct Serve {
     /// Metadata that lookups return; may be repeated
     #[arg(long, value_name = "K=V", value_parser = parse_pair)]
     pub(crate) metadata: Vec<(String, String)>,
+    /// This provider's share of the calls, relative to the others [default: 100]
+    #[arg(long, env = "SINEW_SERVE_WEIGHT", value_name = "0-10000", value_parser = parse_weight)]
+    pub(crate) weight: Option<u16>,
     /// Calls are safe to repeat: nodes may retry one that may have been executed
     #[arg(long)]
     pub(crate) idempotent: bool,
@@ -237,15 +244,38 @@ The lease is renewed until the program is interrupted, and then withdrawn.
 Example:
   sinew svc announce math.square --ttl 30s --metadata version=2";
 
+const WEIGHT_HELP: &str = "\
+An instance keeps the weight until its program ends. With 0 it gets only calls to all, and calls that name it. This needs the \
+permission to call the procedure, and manage for $admin.
+
+Example:
+  sinew svc weight orders.create 5 --for-version 2";
+
 #[derive(Debug, Subcommand)]
 pub(crate) enum Svc {
     /// List the services of the realm
     Ls,
-    /// Show who provides a service; exit code 4 when nobody does
+    /// Show who provides a service, and its schema; exit code 4 when nobody does
     Get {
         /// Name of the service
         #[arg(value_parser = parse_topic)]
         name: String,
+    },
+    /// Change the share of the calls that running instances get
+    #[command(after_help = WEIGHT_HELP, group = ArgGroup::new("which").args(["instance", "for_version"]).required(true))]
+    Weight {
+        /// Name of the procedure
+        #[arg(value_parser = parse_topic)]
+        name: String,
+        /// From 0 to 10000; a provider's default is 100
+        #[arg(value_parser = parse_weight)]
+        weight: u16,
+        /// Change this instance, by its number in `sinew svc get`
+        #[arg(long, env = "SINEW_SVC_INSTANCE", hide_env = true, value_name = "ID")]
+        instance: Option<String>,
+        /// Change every instance of this version
+        #[arg(long, env = "SINEW_SVC_FOR_VERSION", hide_env = true, value_name = "VERSION")]
+        for_version: Option<String>,
     },
     /// Show the running calls, free slots and waiting calls of each procedure in the realm
     Load {

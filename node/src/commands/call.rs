@@ -80,11 +80,16 @@ pub(super) async fn name_missing_nodes(client: &Client, name: &str, output: Outp
     }
 }
 
-async fn find_instance(client: &Client, name: &str, id: &str, limit: Duration) -> anyhow::Result<ServiceInstance> {
+pub(super) async fn find_instance(
+    client: &Client,
+    name: &str,
+    id: &str,
+    limit: Duration,
+) -> anyhow::Result<ServiceInstance> {
     let mut found = client.lookup_within(name, limit).await?;
     found.retain(|one| one.provider.to_string() == id || one.instance.to_string() == id);
     if found.iter().any(|one| one.instance != found[0].instance) {
-        return Err(usage(format!("{id} has several instances; `sinew svc get {name} --json` shows their numbers")));
+        return Err(usage(format!("{id} has several instances; `sinew svc get {name}` shows their numbers")));
     }
     found.pop().ok_or_else(|| failure(Code::NobodyThere, format!("{name}: the lookup has found no instance {id}")))
 }
@@ -96,6 +101,9 @@ fn builder(client: &Client, call: &Call, deadline: Option<Duration>) -> CallBuil
     }
     if let Some(key) = &call.key {
         builder = builder.key(key.clone());
+    }
+    if let Some(version) = &call.for_version {
+        builder = builder.version(version);
     }
     if let Some(answers) = call.answers {
         builder = builder.answers(answers);
@@ -261,6 +269,8 @@ struct Source {
     node: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     provider: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    instance: Option<String>,
 }
 
 /// A failure as JSON.
@@ -314,7 +324,11 @@ impl Printer<'_> {
             Ok(answer) => answer,
             Err(error) => return self.failure(&error, Source::default()).await,
         };
-        let from = Source { node: Some(answer.node.to_string()), provider: Some(answer.provider.to_string()) };
+        let from = Source {
+            node: Some(answer.node.to_string()),
+            provider: Some(answer.provider.to_string()),
+            instance: answer.instance.map(|number| number.to_string()),
+        };
         match answer.result {
             Ok(body) => self.answer(from, &body, BTreeMap::new()).await,
             Err(error) => self.failure(&error, from).await,
@@ -324,6 +338,7 @@ impl Printer<'_> {
     /// Reports a failed call. The first failure sets the exit code.
     async fn failure(&mut self, error: &CallError, from: Source) -> io::Result<()> {
         let who = from.provider.as_ref().map(|provider| format!(" by {provider}")).unwrap_or_default();
+        let who = who + &from.instance.as_ref().map(|number| format!(" (instance {number})")).unwrap_or_default();
         let has_no_provider = matches!(error, CallError::NoProvider { .. });
         if has_no_provider && who.is_empty() {
             self.output.error(format_args!("{error}"));
@@ -333,7 +348,7 @@ impl Printer<'_> {
         if self.code == Code::Ok {
             self.code = call_code(error);
             self.is_cut_off = self.code == Code::NobodyThere && !has_no_provider && who.is_empty();
-            if has_no_provider {
+            if matches!(error, CallError::NoProvider { version: None, .. }) {
                 self.output.hint(format_args!("to provide it: sinew serve {} --exec COMMAND", self.name));
             }
         }

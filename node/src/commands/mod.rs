@@ -20,6 +20,7 @@ mod forward;
 mod healthcheck;
 mod hints;
 mod import;
+mod instances;
 mod key;
 mod lines;
 mod local;

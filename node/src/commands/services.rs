@@ -1,15 +1,15 @@
-//! Services of the realm: list them, find one, announce one, show their load.
+//! Services of the realm: list them, announce one, show their load.
 
 use std::time::Duration;
 
 use futures::TryFutureExt;
 use futures::future::{select_all, try_join_all};
 use serde_json::{Value, json};
-use sinew_client::{Client, ListError, LookupError, Reconnect, Service, ServiceInstance, ServiceSummaryRow};
+use sinew_client::{Client, Reconnect, Service, ServiceSummaryRow};
 
 use super::admin::{self, Admin};
-use super::call::name_missing_nodes;
 use super::connect::{close_on_error, connect, ensure_responsive, lease_refused, within};
+use super::instances::{Selection, get, set_weight};
 use super::signals::Signals;
 use super::table::Listing;
 use crate::cli::{AdminFlags, Common, Svc};
@@ -22,6 +22,12 @@ pub(crate) async fn run(command: Svc, common: Common, output: Output) -> anyhow:
         Svc::Ls => with_client(common, Reconnect::never(), async |client| list(client, common, output).await).await,
         Svc::Get { name } => {
             with_client(common, Reconnect::never(), async |client| get(client, &name, common, output).await).await
+        }
+        Svc::Weight { name, weight, instance, for_version } => {
+            let selection =
+                instance.map_or_else(|| Selection::Version(for_version.unwrap_or_default()), Selection::Instance);
+            let work = async |client: &Client| set_weight(client, &name, &selection, weight, common, output).await;
+            with_client(common, Reconnect::never(), work).await
         }
         Svc::Load { name, admin } => load(name, admin, common, output).await,
         Svc::Announce { name, ttl, about, metadata } => {
@@ -91,58 +97,6 @@ async fn list(client: &Client, common: &Common, output: Output) -> anyhow::Resul
     let json = |ServiceSummaryRow { name, instances, nodes }: &_| json!({ "name": name, "instances": instances, "nodes": nodes });
     listing.print(output, rows, json, |row| [row.instances.to_string(), row.nodes.to_string(), row.name.clone()])?;
     Ok(Code::Ok)
-}
-
-async fn get(client: &Client, name: &str, common: &Common, output: Output) -> anyhow::Result<Code> {
-    let instances = match client.lookup_within(name, common.timeout()).await {
-        Ok(instances) => instances,
-        Err(error @ (LookupError::NotFound | LookupError::NoPeers)) => {
-            output.error(format_args!("{name}: {error}"));
-            name_missing_nodes(client, name, output).await;
-            return Ok(Code::NobodyThere);
-        }
-        Err(error) => return Err(error.into()),
-    };
-    let listing = Listing { head: ["PROVIDER", "NODE", "REGION", "METADATA"], nothing: "nobody provides it" };
-    listing.print(output, &instances, |one| row(one), |one| cells(one))?;
-
-    let all = within(common.timeout(), "services", count(client, name)).await?;
-    if instances.len() < all {
-        let shown = instances.len();
-        output.say_always(format_args!("{shown} of {all} providers: no more fit into one answer, or a node is silent"));
-    }
-    Ok(Code::Ok)
-}
-
-/// The number of a service's providers in the realm.
-async fn count(client: &Client, name: &str) -> Result<usize, ListError> {
-    let mut services = client.services();
-    while let Some(row) = services.next().await? {
-        if row.name == name {
-            return Ok(row.instances as usize);
-        }
-    }
-    Ok(0)
-}
-
-fn cells(instance: &ServiceInstance) -> [String; 4] {
-    let metadata = instance.metadata.iter().map(|(key, value)| format!("{key}={value}"));
-    let metadata = metadata.collect::<Vec<_>>().join(" ");
-    [instance.provider.to_string(), instance.node.to_string(), instance.region.clone(), metadata]
-}
-
-fn row(instance: &ServiceInstance) -> Value {
-    let metadata: serde_json::Map<String, Value> =
-        instance.metadata.iter().map(|(key, value)| (key.clone(), json!(value))).collect();
-    json!({
-        "name": instance.name,
-        "provider": instance.provider.to_string(),
-        "node": instance.node.to_string(),
-        "instance": instance.instance.to_string(),
-        "region": instance.region,
-        "ttl_ms": instance.ttl_ms,
-        "metadata": metadata,
-    })
 }
 
 /// Announces the services, then waits for a signal or the loss of a lease.

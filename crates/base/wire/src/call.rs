@@ -189,6 +189,32 @@ impl TryFrom<u8> for Strategy {
     }
 }
 
+/// A call that the provider's SDK answers itself, at once and without the handler. It must name its
+/// [instance](Flags::INSTANCE), and only peers with [`crate::Features::RELEASE_0_2_0`] may get one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[repr(u8)]
+pub enum Inquiry {
+    /// Asks for the instance's host, health and schema, as JSON.
+    Describe = 1,
+    /// Changes the instance's [weight](crate::rollout) to the decimal number in the body.
+    SetWeight = 2,
+}
+
+impl Inquiry {
+    /// Where it is in the byte of the strategy.
+    const SHIFT: u32 = 5;
+    const MASK: u8 = 0b11 << Self::SHIFT;
+
+    const fn decode(routing: u8) -> Result<Option<Self>, DecodeError> {
+        match (routing & Self::MASK) >> Self::SHIFT {
+            0 => Ok(None),
+            1 => Ok(Some(Self::Describe)),
+            2 => Ok(Some(Self::SetWeight)),
+            _ => Err(DecodeError::invalid("call inquiry", "is unknown")),
+        }
+    }
+}
+
 /// How a call ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[repr(u8)]
@@ -272,6 +298,8 @@ pub struct Request<'a> {
     /// The caller may not see the text of an unexpected failure, because the realm has an access list or the call has
     /// crossed an uplink. A node sends this only to peers with [`crate::Features::RELEASE_0_2_0`].
     pub hides_failures: bool,
+    /// Set if the call is not for the handler.
+    pub inquiry: Option<Inquiry>,
     /// Under overload, calls with a lower priority are dropped first.
     pub priority: u8,
     /// From a client: 0, but see [`Flags::INSTANCE`]. Between nodes: the receiving node's id of the instance. To a
@@ -420,7 +448,7 @@ impl<'a> Request<'a> {
     fn decode(mut cursor: Cursor<'a>) -> Result<Self, DecodeError> {
         let flags = Flags::decode(cursor.u8()?, FLAGS)?;
         let routing = cursor.u8()?;
-        let strategy = Strategy::try_from(routing & !HIDES_FAILURES)?;
+        let strategy = Strategy::try_from(routing & !(HIDES_FAILURES | Inquiry::MASK))?;
         let priority = cursor.u8()?;
         let call = cursor.u64()?;
         let target = cursor.u64()?;
@@ -443,6 +471,7 @@ impl<'a> Request<'a> {
             flags,
             strategy,
             hides_failures: routing & HIDES_FAILURES != 0,
+            inquiry: Inquiry::decode(routing)?,
             priority,
             target,
             caller,
@@ -488,7 +517,8 @@ impl<'a> Request<'a> {
         FrameHeader { kind: FrameKind::Call, len: head + body }.encode(out);
         out.put_u8(REQUEST);
         out.put_u8(self.flags.0);
-        out.put_u8(self.strategy as u8 | if self.hides_failures { HIDES_FAILURES } else { 0 });
+        let inquiry = self.inquiry.map_or(0, |inquiry| (inquiry as u8) << Inquiry::SHIFT);
+        out.put_u8(self.strategy as u8 | inquiry | if self.hides_failures { HIDES_FAILURES } else { 0 });
         out.put_u8(self.priority);
         out.put_u64_le(self.call);
         out.put_u64_le(self.target);
@@ -630,7 +660,7 @@ pub fn encode_cancel(call: u64, out: &mut BytesMut) {
 /// The answer of one provider to a call of [`Strategy::All`]: an item of the stream that its caller gets.
 ///
 /// ```text
-/// node [u8; 32] | provider [u8; 32] | status u8 | reserved u8 = 0 | code u16 | body
+/// node [u8; 32] | provider [u8; 32] | status u8 | has_instance u8 | code u16 | [instance u64] | body
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct GatheredItem<'a> {
@@ -638,6 +668,9 @@ pub struct GatheredItem<'a> {
     pub node: PeerId,
     /// The provider.
     pub provider: PeerId,
+    /// The provider's [instance number](crate::Hello::instance), which tells apart the clients of one login. Only for
+    /// callers with [`crate::Features::RELEASE_0_2_0`].
+    pub instance: Option<u64>,
     /// How its part of the call ended.
     pub status: Status,
     /// As in [`Reply::code`].
@@ -647,7 +680,7 @@ pub struct GatheredItem<'a> {
 }
 
 impl<'a> GatheredItem<'a> {
-    /// Bytes in front of the body.
+    /// Bytes in front of the body, without an instance.
     pub const HEAD_LEN: usize = 68;
 
     /// Decodes an item.
@@ -656,8 +689,11 @@ impl<'a> GatheredItem<'a> {
         let node = PeerId::from_public_key(cursor.array()?);
         let provider = PeerId::from_public_key(cursor.array()?);
         let status = Status::try_from(cursor.u8()?)?;
-        reserved(cursor.u8()? == 0)?;
-        Ok(Self { node, provider, status, code: cursor.u16()?, body: cursor.rest() })
+        let has_instance = cursor.u8()?;
+        reserved(has_instance <= 1)?;
+        let code = cursor.u16()?;
+        let instance = if has_instance == 1 { Some(cursor.u64()?) } else { None };
+        Ok(Self { node, provider, instance, status, code, body: cursor.rest() })
     }
 
     /// Appends the item to `out`, body included.
@@ -665,8 +701,11 @@ impl<'a> GatheredItem<'a> {
         out.put_slice(self.node.public_key());
         out.put_slice(self.provider.public_key());
         out.put_u8(self.status as u8);
-        out.put_u8(0);
+        out.put_u8(self.instance.is_some().into());
         out.put_u16_le(self.code);
+        if let Some(instance) = self.instance {
+            out.put_u64_le(instance);
+        }
         out.put_slice(self.body);
     }
 }

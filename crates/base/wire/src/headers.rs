@@ -51,6 +51,18 @@ impl<'a> Headers<'a> {
         self.0.get(self.position(key)?)
     }
 
+    /// The first value with this key, in upper or lower case.
+    pub(crate) fn get_in_any_case(&self, key: &str) -> Option<&'a [u8]> {
+        let mut rest = self.0;
+        while let Some((found, value, after)) = split_first(rest) {
+            if found.eq_ignore_ascii_case(key.as_bytes()) {
+                return Some(value);
+            }
+            rest = after;
+        }
+        None
+    }
+
     /// The byte range of the first value with this key.
     pub(crate) fn position(&self, key: &str) -> Option<Range<usize>> {
         let mut rest = self.0;

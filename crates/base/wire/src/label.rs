@@ -50,7 +50,7 @@ pub(crate) fn check_text(field: &'static str, text: &str, longest: usize) -> Res
     check(field, text, 0, longest)
 }
 
-fn check(field: &'static str, text: &str, shortest: usize, longest: usize) -> Result<(), DecodeError> {
+pub(crate) fn check(field: &'static str, text: &str, shortest: usize, longest: usize) -> Result<(), DecodeError> {
     if text.len() < shortest {
         return Err(DecodeError::invalid(field, "is empty"));
     }

@@ -55,6 +55,7 @@ mod publish_result;
 mod quota;
 mod refusal;
 pub mod retained;
+pub mod rollout;
 pub mod round_trip;
 mod service;
 pub mod spread;

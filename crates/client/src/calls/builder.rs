@@ -6,6 +6,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use sinew_topic::validate_topic;
 use sinew_wire::call::{ENDLESS, Flags, MAX_KEY, Strategy};
+use sinew_wire::rollout::VERSION_HEADER;
 use sinew_wire::{Headers, Mark, PeerId, ServiceInstance, TRACEPARENT, encode_call_header};
 use tokio::time::Instant;
 
@@ -154,6 +155,13 @@ impl CallBuilder {
     pub const fn instance(mut self, instance: &ServiceInstance) -> Self {
         self.instance = Some((instance.provider, instance.instance));
         self
+    }
+
+    /// Calls only providers of this [version](crate::ServeBuilder::version), which has 1 to 128 bytes. If there is none,
+    /// the call fails with [`CallError::NoProvider`]. If this client's node is older than release 0.2.0, it is refused.
+    pub fn version(mut self, version: impl AsRef<str>) -> Self {
+        self.remove_header(VERSION_HEADER);
+        self.header(VERSION_HEADER, version.as_ref())
     }
 
     /// Adds a header. A key has 1 to 255 bytes. All headers together may have 4 KiB, counting 3 extra bytes for each.

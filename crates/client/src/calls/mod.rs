@@ -4,6 +4,7 @@ pub(crate) mod builder;
 pub(crate) mod dispatch;
 pub(crate) mod growth;
 pub(crate) mod inflow;
+mod inquiry;
 pub(crate) mod open;
 pub(crate) mod parent;
 pub(crate) mod pipe;

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
-use sinew_wire::call::{Flags, MAX_CHUNK, Request, Strategy, encode_cancel};
-use sinew_wire::{Headers, Limit, PeerId, Refusal};
+use sinew_wire::call::{Flags, Inquiry, MAX_CHUNK, Request, Strategy, encode_cancel};
+use sinew_wire::{Features, Headers, Limit, PeerId, Refusal, rollout};
 use tokio::time::Instant;
 use tracing::Span;
 
@@ -38,6 +38,7 @@ const STALL: Duration = Duration::from_secs(1);
 pub(crate) struct CallOptions {
     pub(crate) flags: Flags,
     pub(crate) strategy: Strategy,
+    pub(crate) inquiry: Option<Inquiry>,
     pub(crate) priority: u8,
     pub(crate) answers: u16,
     pub(crate) patient: bool,
@@ -57,6 +58,7 @@ impl Default for CallOptions {
         Self {
             flags: Flags::default(),
             strategy: Strategy::Balanced,
+            inquiry: None,
             priority: 128,
             answers: 0,
             patient: false,
@@ -89,6 +91,22 @@ pub(crate) struct CallSpec<'a> {
 }
 
 impl CallSpec<'_> {
+    /// The version that the call asks for. An invalid one counts as empty, and the node refuses it.
+    pub(crate) fn version(&self) -> Option<&str> {
+        rollout::requested_version(Headers::decode(self.headers).unwrap_or_default()).unwrap_or(Some(""))
+    }
+
+    /// Fails if a node of 0.1.7 could not read the call, or would send it to any version.
+    fn check_for_old_node(&self) -> Result<(), CallError> {
+        let what = match (self.options.inquiry, self.version()) {
+            (None, None) => return Ok(()),
+            (None, Some(_)) => "a call for a version",
+            (Some(Inquiry::Describe), _) => "the description of an instance",
+            (Some(Inquiry::SetWeight), _) => "a change of a weight",
+        };
+        Err(CallError::Refused(Refusal::Unavailable(format!("{what} needs a node of release 0.2.0"))))
+    }
+
     /// Makes the call and waits for its result. Resends it after a lost link if that is safe.
     pub(crate) async fn unary(&self, client: &Client) -> Result<Reply, CallError> {
         let mut maybe_executed = false;
@@ -186,6 +204,7 @@ impl CallSpec<'_> {
                 let error = match client.lookup_any(self.name, left.min(PATIENT_LOOKUP)).await {
                     Err((LookupError::NotFound, missing)) => CallError::NoProvider {
                         procedure: self.name.to_owned(),
+                        version: self.version().map(str::to_owned),
                         missing_nodes: missing.iter().map(PeerId::short).collect(),
                     },
                     Err((LookupError::NoPeers, _)) => CallError::NoPeers,
@@ -260,6 +279,7 @@ impl CallSpec<'_> {
         Arc::new(OpenCall {
             client: client.clone(),
             procedure: self.name.to_owned(),
+            version: self.version().map(str::to_owned),
             pipe,
             slot: Mutex::new(Some(slot)),
             span: self.span.clone(),
@@ -295,6 +315,7 @@ fn of_all_attempts(error: CallError, maybe_executed: bool) -> CallError {
 pub(crate) struct OpenCall {
     client: Client,
     procedure: String,
+    version: Option<String>,
     pub(crate) pipe: Arc<CallerPipe>,
     /// `None` for an endless stream that was accepted.
     slot: Mutex<Option<CallSlot>>,
@@ -362,7 +383,9 @@ impl OpenCall {
     /// The result of a call that has ended. `front` holds the bytes received after the last item.
     pub(crate) fn end_of_stream(&self, front: Bytes) -> Result<Reply, CallError> {
         let result = match self.pipe.take_end() {
-            Some(CallEnd::RawReply(answer)) => answer.result(&self.procedure, front, self.limit()),
+            Some(CallEnd::RawReply(answer)) => answer
+                .result(&self.procedure, front, self.limit())
+                .map_err(|error| error.for_version(self.version.as_deref())),
             Some(CallEnd::Lost { written }) => Err(CallError::Disconnected { maybe_executed: written }),
             Some(CallEnd::TimedOut) => Err(CallError::TimedOut { maybe_executed: true }),
             Some(CallEnd::Cancelled) | None => Err(CallError::Cancelled),
@@ -386,8 +409,11 @@ impl State {
         match self.phase {
             LinkPhase::Closing | LinkPhase::Closed => return Err(self.end_error(CallError::Closed, CallError::Refused)),
             _ if !self.has_room() => return Ok(None),
-            _ if !self.turns.admit((self.calls.last + 1, true), spec.body.len().min(MAX_CHUNK)) => return Ok(None),
+            _ if !self.features.contains(Features::RELEASE_0_2_0) => spec.check_for_old_node()?,
             _ => {}
+        }
+        if !self.turns.admit((self.calls.last + 1, true), spec.body.len().min(MAX_CHUNK)) {
+            return Ok(None);
         }
 
         let options = &spec.options;
@@ -405,6 +431,7 @@ impl State {
             flags: if more { flags.with(Flags::MORE) } else { flags },
             strategy: options.strategy,
             hides_failures: false,
+            inquiry: options.inquiry,
             priority: options.priority,
             target: options.target,
             caller: PeerId::from_public_key([0; 32]),

@@ -151,6 +151,9 @@ pub struct GatheredAnswer {
     pub node: PeerId,
     /// The provider.
     pub provider: PeerId,
+    /// Its [instance number](crate::ServiceInstance::instance), which tells apart the providers that share a login. `None`
+    /// if the answer stands for a silent node, or if this client's node is older than release 0.2.0.
+    pub instance: Option<u64>,
     /// Its result.
     pub result: Result<Bytes, CallError>,
     /// The mark of the result.
@@ -184,11 +187,11 @@ impl Gathered {
 }
 
 fn gathered(procedure: &str, item: &Bytes, mark: Option<Mark>) -> Result<GatheredAnswer, CallError> {
-    let GatheredItem { node, provider, status, code, body } =
+    let GatheredItem { node, provider, instance, status, code, body } =
         GatheredItem::decode(item).map_err(|error| CallError::Decode(error.to_string()))?;
     let body = item.slice_ref(body);
     let result = if status == Status::Ok { Ok(body) } else { Err(failure(procedure, status, code, 0, body)) };
-    Ok(GatheredAnswer { node, provider, result, mark })
+    Ok(GatheredAnswer { node, provider, instance, result, mark })
 }
 
 impl Stream for Gathered {

@@ -64,11 +64,13 @@ pub enum CallError {
         limit: usize,
     },
     /// No node in reach has a provider of this name. Match it as `CallError::NoProvider { .. }`.
-    #[error("{procedure}: nobody provides it{}", MissingNodes(missing_nodes))]
+    #[error("{procedure}: nobody provides {}{}", version.as_ref().map_or("it".to_owned(), |version| format!("version {version}")), MissingNodes(missing_nodes))]
     #[non_exhaustive]
     NoProvider {
         /// The name that was called.
         procedure: String,
+        /// The version that the call has asked for.
+        version: Option<String>,
         /// Some of the unreachable nodes that may have a provider, by the short form of their ids. If it is empty, no
         /// missing node is known to have had one.
         missing_nodes: Vec<String>,
@@ -142,7 +144,15 @@ pub enum CallError {
 impl CallError {
     /// `reason` is the text of the node's reply.
     pub(crate) fn no_provider(procedure: &str, reason: &str) -> Self {
-        Self::NoProvider { procedure: procedure.to_owned(), missing_nodes: MissingNodes::parse(reason) }
+        Self::NoProvider { procedure: procedure.to_owned(), version: None, missing_nodes: MissingNodes::parse(reason) }
+    }
+
+    /// The error of a call that has asked for this version.
+    pub(crate) fn for_version(mut self, asked: Option<&str>) -> Self {
+        if let Self::NoProvider { version, .. } = &mut self {
+            *version = asked.map(str::to_owned);
+        }
+        self
     }
 
     /// Whether the procedure was executed, as far as is known.

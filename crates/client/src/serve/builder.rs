@@ -3,11 +3,12 @@ use std::time::Duration;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use sinew_wire::{Announce, CachePolicy, Serve};
+use sinew_wire::{Announce, CachePolicy, DecodeError, Serve, rollout};
 
 use crate::client::Client;
 use crate::error::calls::AppError;
 use crate::error::services::AnnounceError;
+use crate::schema::Schema;
 use crate::serve::execute::spawner;
 use crate::serve::procedure::{Handling, Procedure, Spawn};
 use crate::serve::request::Request;
@@ -40,7 +41,14 @@ impl Client {
     #[doc(alias = "reply", alias = "respond")]
     pub fn serve(&self, name: impl Into<String>) -> ServeBuilder {
         let procedure = sinew_wire::Procedure { concurrency: CONCURRENCY, ..sinew_wire::Procedure::default() };
-        ServeBuilder { client: self.clone(), service: Service::new(name), procedure, handling: Handling::default() }
+        ServeBuilder {
+            client: self.clone(),
+            service: Service::new(name),
+            procedure,
+            handling: Handling::default(),
+            weight: None,
+            schema: None,
+        }
     }
 }
 
@@ -51,6 +59,8 @@ pub struct ServeBuilder {
     service: Service,
     procedure: sinew_wire::Procedure,
     handling: Handling,
+    weight: Option<u16>,
+    schema: Option<Schema>,
 }
 
 impl ServeBuilder {
@@ -122,6 +132,28 @@ impl ServeBuilder {
     /// Adds a key and value that lookups return. See [`Service::metadata`].
     pub fn metadata(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
         self.service = self.service.metadata(key, value);
+        self
+    }
+
+    /// Sets the metadata `version`. A call can [ask for a version](crate::CallBuilder::version), and the nodes' metrics
+    /// count the calls of each.
+    pub fn version(mut self, version: impl Into<String>) -> Self {
+        self.service = self.service.replacing(rollout::VERSION, version.into());
+        self
+    }
+
+    /// This provider's share of the calls, relative to the weights of the others: from 0 to 10,000, by default 100. With
+    /// 0, it gets only calls to all, and calls that [name it](crate::CallBuilder::instance). An operator can
+    /// [change it](Client::set_weight).
+    #[doc(alias = "canary")]
+    pub const fn weight(mut self, weight: u16) -> Self {
+        self.weight = Some(weight);
+        self
+    }
+
+    /// Offers a schema of at most [`Schema::MAX_BYTES`], which clients [fetch](Client::describe) from this one.
+    pub fn schema(mut self, schema: Schema) -> Self {
+        self.schema = Some(schema);
         self
     }
 
@@ -298,11 +330,21 @@ impl ServeBuilder {
     }
 
     async fn serve(self, streams: bool, start: Spawn) -> Result<Serving, AnnounceError> {
-        let Announce { lease, name, ttl_ms, metadata } = self.service.check()?;
+        let Announce { lease, name, ttl_ms, mut metadata } = self.service.check()?;
+        let weight = self.weight.unwrap_or_else(|| rollout::weight_of(&metadata));
+        rollout::set_weight(&mut metadata, rollout::check_weight(weight).map_err(AnnounceError::Metadata)?);
+        if let Some(actual) = self.schema.as_ref().filter(|schema| !schema.fits()).map(Schema::encoded_len) {
+            let too_long = DecodeError::TooLong { field: "the schema", actual, allowed: Schema::MAX_BYTES };
+            return Err(AnnounceError::Metadata(too_long));
+        }
+
         let serve = Serve { lease, name, ttl_ms, metadata, procedure: self.procedure };
         serve.validate().map_err(AnnounceError::Metadata)?;
         let handling = Handling { streams, ..self.handling };
-        let procedure = Arc::new(Procedure::new(serve.procedure.concurrency, handling, start));
+        let mut procedure = Procedure::new(serve.procedure.concurrency, handling, start);
+        procedure.schema = self.schema;
+        procedure.set_weight(weight);
+        let procedure = Arc::new(procedure);
         let offer = Offer::Procedure(serve, Arc::clone(&procedure));
         let (lease, answer) = self.client.shared().offer(offer).await?;
         // Created before the wait, so that cancellation withdraws the lease.

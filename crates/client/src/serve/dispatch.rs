@@ -98,6 +98,10 @@ impl State {
         let Some(procedure) = self.serving.procedures.get(&lease).cloned() else {
             return self.refuse(link, &Reply::failure(request.call, Status::NotSent, "it is not served any more"));
         };
+        if let Some(inquiry) = request.inquiry {
+            let (status, body) = self.answer_inquiry(inquiry, request, lease, &procedure);
+            return self.refuse(link, &Reply { body: &body, ..Reply::failure(request.call, status, "") });
+        }
         if self.paused_leases.contains_key(&lease) {
             return self.refuse(link, &paused_reply(request.call));
         }

@@ -4,6 +4,7 @@ pub(crate) mod builder;
 pub(crate) mod dispatch;
 pub(crate) mod execute;
 pub(crate) mod held;
+mod inquiry;
 pub(crate) mod opening;
 mod pause;
 pub(crate) mod procedure;

@@ -1,17 +1,19 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU16, Ordering};
 
 use bytes::Bytes;
 use hashbrown::HashMap;
 use parking_lot::Mutex;
 use sinew_wire::call::Flags;
+use sinew_wire::rollout::DEFAULT_WEIGHT;
 use sinew_wire::{Control, PeerId, ProviderHealth};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::calls::pipe::Pipe;
 use crate::clock::wait_for;
+use crate::schema::Schema;
 
 /// A call as its provider sees it.
 pub(crate) type ProviderPipe = Pipe<ServeEnd>;
@@ -78,6 +80,8 @@ pub(crate) type Spawn = Box<dyn Fn(Arc<Procedure>, IncomingCall) + Send + Sync>;
 pub(crate) struct Procedure {
     concurrency: usize,
     pub(crate) handling: Handling,
+    pub(crate) schema: Option<Schema>,
+    weight: AtomicU16,
     health: AtomicU8,
     is_stopping: AtomicBool,
     stops_at_signal: AtomicBool,
@@ -121,6 +125,8 @@ impl Procedure {
         Self {
             concurrency: concurrency as usize,
             handling,
+            schema: None,
+            weight: AtomicU16::new(DEFAULT_WEIGHT),
             health: AtomicU8::new(ProviderHealth::Good as u8),
             is_stopping: AtomicBool::new(false),
             stops_at_signal: AtomicBool::new(false),
@@ -128,6 +134,15 @@ impl Procedure {
             idle: Notify::new(),
             start,
         }
+    }
+
+    /// The weight that the application or an operator has set.
+    pub(crate) fn weight(&self) -> u16 {
+        self.weight.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_weight(&self, weight: u16) {
+        self.weight.store(weight, Ordering::Relaxed);
     }
 
     /// The health that the application has set.

@@ -67,6 +67,12 @@ impl Service {
         self
     }
 
+    /// Replaces the pairs with this key.
+    pub(crate) fn replacing(mut self, key: &str, value: String) -> Self {
+        self.metadata.retain(|(other, _)| other != key);
+        self.metadata(key, value)
+    }
+
     pub(crate) fn check(mut self) -> Result<Announce, AnnounceError> {
         validate_topic(&self.name)?;
         if sinew_topic::is_reserved(&self.name) {

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use sinew_connection::clock;
-use sinew_wire::{Announce, Control, Features, Limit, Refusal, Serve};
+use sinew_wire::{Announce, Control, Features, Limit, Refusal, Serve, rollout};
 use tokio::sync::{Notify, oneshot};
 
 use crate::clock::wait_for;
@@ -114,8 +114,10 @@ impl Lease {
     fn announcement(&self, features: Features) -> Control {
         let (announce, shows_login) = match &self.offer {
             Offer::Service(announce, shows_login) => (announce, *shows_login),
-            Offer::Procedure(serve, _) => {
-                return Control::Serve(Serve { procedure: serve.procedure.for_node(features), ..serve.clone() });
+            Offer::Procedure(serve, procedure) => {
+                let mut serve = Serve { procedure: serve.procedure.for_node(features), ..serve.clone() };
+                rollout::set_weight(&mut serve.metadata, procedure.weight());
+                return Control::Serve(serve);
             }
         };
 

@@ -63,6 +63,7 @@ impl<A, R, E> ProcedureCall<A, R, E> {
         deadline(deadline: Duration);
         parent(request: &Request);
         instance(instance: &ServiceInstance);
+        version(version: impl AsRef<str>);
         header(key: impl AsRef<str>, value: impl AsRef<[u8]>);
         traceparent(context: impl AsRef<str>);
         priority(priority: u8);
@@ -102,9 +103,9 @@ impl<A: Serialize, R: DeserializeOwned, E: DeserializeOwned> ProcedureCall<A, R,
         let answers = builder.gather(body).await?;
 
         Ok(answers.map(move |answer| {
-            let GatheredAnswer { node, provider, result, mark } = answer?;
+            let GatheredAnswer { node, provider, instance, result, mark } = answer?;
             let result = procedure.outcome(result.as_ref().map(|body| (&body[..], mark)));
-            Ok(ProcedureAnswer { node, provider, result })
+            Ok(ProcedureAnswer { node, provider, instance, result })
         }))
     }
 }
@@ -125,6 +126,8 @@ pub struct ProcedureAnswer<R, E> {
     pub node: PeerId,
     /// The provider.
     pub provider: PeerId,
+    /// See [`GatheredAnswer::instance`].
+    pub instance: Option<u64>,
     /// Its result.
     pub result: Result<R, ProcedureError<E>>,
 }

@@ -10,6 +10,7 @@ use super::error::HandlerError;
 use super::procedure::Procedure;
 use crate::client::Client;
 use crate::error::services::AnnounceError;
+use crate::schema::Schema;
 use crate::serve::builder::ServeBuilder;
 use crate::serve::request::Request;
 use crate::serve::response::Response;
@@ -35,9 +36,22 @@ impl<A, R, E> ProcedureServer<A, R, E> {
         concurrency(calls: u32);
         ttl(ttl: Duration);
         metadata(key: impl Into<String>, value: impl Into<String>);
+        version(version: impl Into<String>);
+        weight(weight: u16);
+        schema(schema: Schema);
         about(sentence: impl AsRef<str>);
         idempotent();
         cache(policy: CachePolicy);
+    }
+
+    /// Offers the [schema](Schema::of) of the argument and the result. It needs the feature `schemars`.
+    #[cfg(feature = "schemars")]
+    pub fn described(self) -> Self
+    where
+        A: schemars::JsonSchema,
+        R: schemars::JsonSchema,
+    {
+        self.schema(Schema::of::<A, R>())
     }
 }
 

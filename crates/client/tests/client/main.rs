@@ -11,6 +11,7 @@ mod nested;
 mod node;
 mod one_client;
 mod paused;
+mod rollout;
 mod scripted;
 #[path = "../../../../tests/harness/soon.rs"]
 mod soon;

@@ -25,8 +25,8 @@ pub use events::{Events, Recorded, RoutingEvent, wall_clock_ms};
 pub use health::{Check, CheckState, Failing, FirstReadiness, Health, Heartbeat, Report, Scope, StatusChange};
 pub use loopback::{CLIENT_ADDRESS_HEADER, FORWARDING_HEADERS, TrustLoopback};
 pub use metrics::{
-    CacheCounters, Fill, Handles, Histogram, Metrics, Queues, Reading, Readings, Registry, encode, register_node_info,
-    resident_bytes,
+    CacheCounters, CallSeries, Fill, Handles, Histogram, Metrics, ProcedureMetrics, Queues, Reading, Readings,
+    Registry, encode, register_node_info, resident_bytes,
 };
 pub use outlet::{Outlet, Reported};
 pub use prometheus_client::metrics::counter::Counter;

@@ -37,7 +37,7 @@ pub struct Span {
     pub ended: SystemTime,
     /// How long it took.
     pub took: Duration,
-    /// The outcome's name, and whether it counts as a failure of the mesh.
+    /// The outcome's name, and whether it counts as a failure.
     pub outcome: (&'static str, bool),
     /// The provider's node for a call, the publisher for a delivery.
     pub other: Option<PeerId>,

@@ -105,6 +105,9 @@ async fn begin(
     for (key, value) in &serve.metadata {
         builder = builder.metadata(key, value);
     }
+    if let Some(weight) = serve.weight {
+        builder = builder.weight(weight);
+    }
     if let Some(about) = &serve.about {
         builder = builder.about(about);
     }

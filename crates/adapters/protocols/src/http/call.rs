@@ -251,12 +251,15 @@ fn failure(status: Status, code: u16, body: &[u8]) -> Value {
 
 /// One provider's answer to a call to all.
 fn gathered(item: &[u8]) -> Value {
-    let Ok(GatheredItem { node, provider, status, code, body }) = GatheredItem::decode(item) else {
+    let Ok(GatheredItem { node, provider, instance, status, code, body }) = GatheredItem::decode(item) else {
         return failure(Status::Unknown, 0, b"the answer is damaged");
     };
 
     let mut answer = if status == Status::Ok { json!(json::Payload::of(body)) } else { failure(status, code, body) };
     answer["node"] = node.to_string().into();
     answer["provider"] = provider.to_string().into();
+    if let Some(instance) = instance {
+        answer["instance"] = instance.to_string().into();
+    }
     answer
 }

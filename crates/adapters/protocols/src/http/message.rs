@@ -12,6 +12,7 @@ use hyper::body::Body as _;
 use sinew_access::Permit;
 use sinew_core::session::{CONTENT_TYPE, CORRELATION_ID};
 use sinew_nats::header_text;
+use sinew_wire::rollout::VERSION_HEADER;
 use sinew_wire::{DecodeError, Headers, Limit, Refusal, TRACEPARENT, encode_header};
 
 use super::error::HttpError;
@@ -20,7 +21,7 @@ use crate::context::Context;
 use crate::intake::FREE_BYTES;
 
 /// Headers that have the same name in HTTP and in a message.
-const UNCHANGED: [&str; 3] = [CONTENT_TYPE, CORRELATION_ID, TRACEPARENT];
+const UNCHANGED: [&str; 4] = [CONTENT_TYPE, CORRELATION_ID, TRACEPARENT, VERSION_HEADER];
 
 /// Precedes the names of a message's other headers.
 const PREFIX: &str = "msg-";

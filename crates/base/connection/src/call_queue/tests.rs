@@ -78,6 +78,7 @@ fn request(call: u64) -> Request<'static> {
         flags: Flags::default(),
         strategy: Choice::default(),
         hides_failures: false,
+        inquiry: None,
         priority: 0,
         target: 0,
         caller: PeerId::from_public_key([0; 32]),

@@ -14,6 +14,7 @@ fn call_frames() {
                 flags: call::Flags::IDEMPOTENT,
                 strategy: Strategy::Sticky,
                 hides_failures: false,
+                inquiry: None,
                 priority: 100,
                 target: 2,
                 caller,
@@ -125,6 +126,7 @@ fn plain_request() -> Request<'static> {
         flags: call::Flags::default(),
         strategy: Strategy::Balanced,
         hides_failures: false,
+        inquiry: None,
         priority: 0,
         target: 0,
         caller: PeerId::from_public_key([0; 32]),
@@ -141,10 +143,14 @@ fn plain_request() -> Request<'static> {
 #[test]
 fn gathered_item() {
     let (node, provider) = (PeerId::from_public_key([1; 32]), PeerId::from_public_key([2; 32]));
-    let item = GatheredItem { node, provider, status: Status::Application, code: 7, body: b"xy" };
+    let item = GatheredItem { node, provider, instance: None, status: Status::Application, code: 7, body: b"xy" };
     let mut bytes = BytesMut::new();
     item.encode(&mut bytes);
     let golden = format!("{} {} 01 00 0700 7879", "01".repeat(32), "02".repeat(32));
     assert_eq!(hex(&bytes), hex(&unhex(&golden)));
     assert_eq!(GatheredItem::decode(&bytes), Ok(item));
+
+    let item = GatheredItem { instance: Some(9), ..item };
+    let golden = unhex(&format!("{} {} 01 01 0700 0900000000000000 7879", "01".repeat(32), "02".repeat(32)));
+    assert_eq!(GatheredItem::decode(&golden), Ok(item));
 }

@@ -5,8 +5,8 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::{Index, select, subsequence};
 use sinew_wire::call::{
-    CallFrame, DATA_LEN, Data, DataFlags, Flags, GatheredItem, MAX_KEY, REPLY_LEN, REQUEST_LEN, Reply, Request, Status,
-    Strategy as Choice, encode_cancel, encode_credit, refused_body,
+    CallFrame, DATA_LEN, Data, DataFlags, Flags, GatheredItem, Inquiry, MAX_KEY, REPLY_LEN, REQUEST_LEN, Reply,
+    Request, Status, Strategy as Choice, encode_cancel, encode_credit, refused_body,
 };
 use sinew_wire::{
     DecodeError, FrameHeader, FrameKind, FrameLimits, HEADER_LEN, Headers, Limit, MAX_SERVICE, PeerId, ProviderHealth,
@@ -41,11 +41,12 @@ prop_compose! {
     fn request_fields()(
         flags in flags(), strategy in select(Choice::ALL.to_vec()), priority: u8, call: u64, target: u64,
         caller: [u8; 32], deadline_ms: u32, window: u32, answers: u16, hides_failures: bool,
+        inquiry in select(vec![None, Some(Inquiry::Describe), Some(Inquiry::SetWeight)]),
     ) -> Request<'static> {
         let (caller, headers) = (PeerId::from_public_key(caller), Headers::default());
         Request {
             call, flags, strategy, priority, target, caller, deadline_ms, window, answers, name: "", key: &[], headers,
-            hides_failures, body: &[],
+            hides_failures, inquiry, body: &[],
         }
     }
 }
@@ -153,10 +154,10 @@ proptest! {
     #[test]
     fn gathered_answers_come_back(
         node: [u8; 32], provider: [u8; 32], status in select(Status::ALL.to_vec()), code: u16,
-        body in vec(any::<u8>(), 0..100), at: Index,
+        body in vec(any::<u8>(), 0..100), at: Index, instance: Option<u64>,
     ) {
         let (node, provider) = (PeerId::from_public_key(node), PeerId::from_public_key(provider));
-        let item = GatheredItem { node, provider, status, code, body: &body };
+        let item = GatheredItem { node, provider, instance, status, code, body: &body };
         let mut out = BytesMut::new();
         item.encode(&mut out);
         prop_assert_eq!(GatheredItem::decode(&out), Ok(item));
@@ -178,6 +179,7 @@ fn plain() -> Request<'static> {
         flags: Flags::default(),
         strategy: Choice::Balanced,
         hides_failures: false,
+        inquiry: None,
         priority: 0,
         target: 0,
         caller: PeerId::from_public_key([0; 32]),
@@ -199,11 +201,12 @@ fn what_is_reserved_or_unknown_is_refused() {
     let (mut credit, mut cancel) = (BytesMut::new(), BytesMut::new());
     encode_credit(1, false, 7, &mut credit);
     encode_cancel(1, &mut cancel);
-    let cases: [(&[u8], usize, u8); 14] = [
+    let cases: [(&[u8], usize, u8); 15] = [
         (&request, 0, 0),
         (&request, 0, 7),
         (&data, 1, 1 << 5 | 1 << 3),
         (&request, 2, 5),
+        (&request, 2, 0b11 << 5),
         (&reply, 1, 11),
         (&reply, 20, 3),
         (&reply, 21, 1),

@@ -600,7 +600,7 @@ async fn the_answers_of_all_are_gathered() {
     let (node, provider) = (PeerId::from_public_key([1; 32]), PeerId::from_public_key([2; 32]));
     for (status, body) in [(Status::Ok, "good"), (Status::Unknown, "lost")] {
         let mut item = bytes::BytesMut::new();
-        GatheredItem { node, provider, status, code: 0, body: body.as_bytes() }.encode(&mut item);
+        GatheredItem { node, provider, instance: None, status, code: 0, body: body.as_bytes() }.encode(&mut item);
         peer.item(asked.call, &item).await;
     }
     peer.answer(asked.call, b"").await;

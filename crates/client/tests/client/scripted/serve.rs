@@ -33,6 +33,7 @@ impl Peer {
             flags: Flags::default(),
             strategy: Strategy::Balanced,
             hides_failures: false,
+            inquiry: None,
             priority: 0,
             target: 1,
             caller: PeerId::from_public_key([7; 32]),

@@ -9,19 +9,19 @@ use sinew_access::Verb;
 use sinew_observe::SpanKind;
 use sinew_topic::Topic;
 use sinew_wire::call::{Flags, Reply, Request, Status, Strategy, refused_body};
-use sinew_wire::{Limit, PeerId, Refusal, TRACEPARENT};
+use sinew_wire::{Limit, PeerId, Refusal, TRACEPARENT, rollout};
 use tracing::debug;
 
 use crate::calls::entry::{Caching, CallEntry, CallRoute, Endless, ReplyTo};
 use crate::calls::id::CallId;
 use crate::calls::link::CallLink;
-use crate::calls::pace;
 use crate::calls::provider::{Applicant, LocalProvider};
 use crate::calls::replies::{BUSY_MS, OUT_OF_MEMORY, TABLE_FULL, overloaded, refused};
 use crate::calls::router::Router;
 use crate::calls::span::CallSpan;
 use crate::calls::sticky::KeyHash;
 use crate::calls::wants::Asker;
+use crate::calls::{inquiry, pace};
 
 /// A client may have this many times more streams than other calls, because most of them are idle.
 const STREAMS_PER_CALL: usize = 16;
@@ -55,8 +55,11 @@ impl Router {
             Err(Rejection::Overloaded(text)) => overloaded(BUSY_MS, text),
             Err(Rejection::NotSent(text)) => Reply::failure(0, Status::NotSent, text),
         };
-        if link.is_client() {
+        if link.is_client() && request.inquiry.is_none() {
             self.metrics.calls(reply.status).inc();
+            if let Some(procedure) = self.procedures.get(request.name, now) {
+                procedure.own_series().record(reply.status, None);
+            }
             // Invalid names are kept out of the live view.
             if self.metrics.events.wanted() && Topic::parse(request.name).is_ok() {
                 self.report(&request.name.into(), None, reply.status, Duration::ZERO);
@@ -119,6 +122,7 @@ impl Router {
         let entry = Box::new(CallEntry {
             login,
             hides_failures: request.hides_failures || link.is_bridge || self.has_access_list(),
+            inquiry: request.inquiry,
             key,
             route,
             span,
@@ -138,6 +142,7 @@ impl Router {
         }
         trace(request, if link.is_client() { "a client calls" } else { "another node calls" });
         match target {
+            Some(instance) if request.inquiry.is_some() => self.inquire_here(attempt, &instance, now),
             Some(instance) => {
                 let offered_to = request.flags.contains(Flags::OFFERED).then(|| Asker::OtherNode(Arc::downgrade(link)));
                 let is_endless = request.is_endless();
@@ -176,8 +181,16 @@ impl Router {
             Topic::parse(request.name).map_err(|error| Rejection::Refused(Refusal::InvalidName(error.to_string())))?;
         }
         link.permit.check(Verb::Call, request.name).map_err(|denied| Rejection::Refused(denied.into()))?;
+        if let Some(asked) = request.inquiry {
+            inquiry::check(link, request, asked).map_err(Rejection::Refused)?;
+        }
+        let version = requested_version(request)?;
 
-        let procedure = known.unwrap_or_else(|| self.procedures.get_or_insert(request.name, now));
+        let whole = known.unwrap_or_else(|| self.procedures.get_or_insert(request.name, now));
+        let procedure = match version {
+            Some(version) => self.procedures.version_of(&whole, version, now),
+            None => whole,
+        };
         let names_instance = request.flags.contains(Flags::INSTANCE);
         let strategy = if names_instance { Strategy::Sticky } else { request.strategy };
         // The cache does not distinguish providers.
@@ -195,6 +208,10 @@ impl Router {
         match self.instance(request.target).filter(|instance| *instance.name == *request.name) {
             None => Err(Rejection::NotSent("there is no such provider any more")),
             Some(_) if self.is_draining() => Err(Rejection::NotSent("the node is shutting down")),
+            // A node of 0.1.7 ignores the version when it chooses.
+            Some(instance) if requested_version(request)?.is_some_and(|version| !instance.has_version(version)) => {
+                Err(Rejection::Refused(Refusal::Unavailable("the chosen provider has another version".to_owned())))
+            }
             Some(instance) => Ok(instance),
         }
     }
@@ -247,6 +264,11 @@ impl Router {
         self.metrics.limit_refused(limit).inc();
         Rejection::Refused(Refusal::Limit { limit, allowed })
     }
+}
+
+fn requested_version<'a>(request: &Request<'a>) -> Result<Option<&'a str>, Rejection> {
+    rollout::requested_version(request.headers)
+        .map_err(|error| Rejection::Refused(Refusal::InvalidName(error.to_string())))
 }
 
 fn is_stream(request: &Request<'_>) -> bool {

@@ -32,6 +32,8 @@ pub(crate) struct Child {
     pub(crate) call: Option<CallId>,
     pub(crate) node: PeerId,
     pub(crate) provider: PeerId,
+    /// `None` if the node stands for its providers, or if the caller cannot read an instance.
+    pub(crate) instance: Option<u64>,
     /// The data frames of its answer so far.
     pub(crate) parts: BytesMut,
 }
@@ -79,13 +81,15 @@ impl Gather {
         if !is_result {
             parts.clear();
         }
-        let bytes = GatheredItem::HEAD_LEN + parts.len() + reply.body.len();
+        let bytes =
+            GatheredItem::HEAD_LEN + children.instance.map_or(0, |_| size_of::<u64>()) + parts.len() + reply.body.len();
         self.memory.resize(held);
         let fits = self.memory.resize(held + bytes);
         let (status, code) = if fits { (reply.status, reply.code) } else { (Status::Unknown, 0) };
         self.results += usize::from(is_result && fits);
         let mut item = BytesMut::with_capacity(bytes);
-        GatheredItem { node: children.node, provider: children.provider, status, code, body: &[] }.encode(&mut item);
+        let Child { node, provider, instance, .. } = *children;
+        GatheredItem { node, provider, instance, status, code, body: &[] }.encode(&mut item);
         if fits {
             item.extend_from_slice(&parts);
             item.extend_from_slice(reply.body);

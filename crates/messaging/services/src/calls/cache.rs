@@ -23,6 +23,7 @@ const OVERHEAD: usize = 256;
 pub(crate) struct CacheKey {
     /// Changes whenever a provider leaves, so that no result outlives the provider that computed it.
     results: u64,
+    /// The procedure, and the version that the call asks for.
     name: Arc<str>,
     /// The caller's login. Empty if it has none, or if the results are shared.
     login: Bytes,

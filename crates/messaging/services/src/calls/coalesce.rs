@@ -18,7 +18,7 @@ impl Router {
         let Some(policy) = &properties.cache else { return };
         let call = self.table.with(attempt, |entry| {
             let route = entry.route.as_ref()?;
-            Some((entry.request.clone(), Arc::clone(&route.procedure.name), entry.login.clone()))
+            Some((entry.request.clone(), Arc::clone(&route.procedure.key), entry.login.clone()))
         });
         let Some(Some((frame, name, login))) = call else { return };
         let Ok(CallFrame::Request(request)) = CallFrame::decode(&frame) else { return };

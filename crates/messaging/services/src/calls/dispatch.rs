@@ -35,7 +35,7 @@ impl Router {
 
     /// Dispatches a call to the node of its provider.
     pub(crate) fn dispatch_to_node(self: &Arc<Self>, attempt: Attempt, link: &Arc<CallLink>, now: Instant) -> bool {
-        self.dispatch(attempt, Stage::AtNode(Arc::clone(link)), link, now)
+        !self.refuse_inquiry(attempt, link, now) && self.dispatch(attempt, Stage::AtNode(Arc::clone(link)), link, now)
     }
 
     /// Returns `false` if the request was not sent and the provider's slot is still unused.

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use sinew_connection::clock;
-use sinew_wire::ProviderHealth;
 use sinew_wire::call::{Reply, Status, Strategy};
 
 use crate::calls::entry::{CallEntry, Stage};
@@ -32,9 +31,8 @@ impl Router {
 
     /// Only listed providers count, because a node that has the name may be frozen, or may only announce it.
     async fn is_provided_elsewhere(&self, name: &str) -> bool {
-        let has_other = |set: Arc<Providers>| {
-            set.instances.iter().any(|one| one.node != self.node && one.health != ProviderHealth::Down)
-        };
+        let has_other =
+            |set: Arc<Providers>| set.instances.iter().any(|one| one.node != self.node && one.takes_calls());
 
         // One provider is enough, so a silent node must not delay the answer.
         let first = async {

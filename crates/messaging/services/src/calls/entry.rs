@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use sinew_core::Reservation;
-use sinew_wire::call::{Flags, INITIAL_WINDOW, Notice, Reply, Status, Strategy, not_sent};
+use sinew_observe::CallSeries;
+use sinew_wire::call::{Flags, INITIAL_WINDOW, Inquiry, Notice, Reply, Status, Strategy, not_sent};
 use sinew_wire::{CachePolicy, MAX_TEXT, PeerId};
 
 use crate::calls::answers::Gather;
@@ -32,6 +33,8 @@ pub(crate) struct CallEntry {
     pub(crate) login: Bytes,
     /// The provider must keep the text of an unexpected failure from the caller.
     pub(crate) hides_failures: bool,
+    /// Set if the call is for the provider's SDK, and not for its handler.
+    pub(crate) inquiry: Option<Inquiry>,
     pub(crate) flags: Flags,
     pub(crate) priority: u8,
     pub(crate) key: Option<KeyHash>,
@@ -129,7 +132,7 @@ pub(crate) enum Stage {
     Queued { instance: Arc<LocalProvider>, ticket: u64 },
     /// Dispatched to a local provider.
     AtProvider(Arc<LocalProvider>),
-    /// Dispatched to another node.
+    /// Dispatched to another node. An inquiry takes no slot, so it also has this stage at a local provider.
     AtNode(Arc<CallLink>),
     /// Waiting for its child calls, or for the result of an identical call.
     Parent,
@@ -144,6 +147,8 @@ pub(crate) struct CallRoute {
     pub(crate) strategy: Strategy,
     /// The instance of this attempt.
     pub(crate) pick: Option<Pick>,
+    /// Counts the calls to the version of the most recent provider.
+    pub(crate) series: Option<Arc<CallSeries>>,
     /// Whether the caller or the provider declared the call idempotent.
     pub(crate) idempotent: bool,
     /// How many providers rejected it as overloaded.
@@ -180,6 +185,7 @@ pub(crate) struct SilentAttempt {
     pub(crate) stage: Stage,
     pub(crate) sent: Instant,
     pub(crate) pick: Pick,
+    pub(crate) series: Option<Arc<CallSeries>>,
 }
 
 /// How a call uses the result cache.
@@ -233,6 +239,7 @@ impl CallRoute {
             procedure,
             strategy,
             pick: None,
+            series: None,
             idempotent: false,
             refusals: 0,
             losses: 0,
@@ -287,6 +294,7 @@ impl CallEntry {
             caller,
             login: Bytes::new(),
             hides_failures: false,
+            inquiry: None,
             flags,
             priority,
             key: None,
@@ -350,7 +358,7 @@ impl CallEntry {
     /// Whether to try another provider after an attempt ended with `status`. Any call may be retried if it was not
     /// executed, but only an idempotent one if it may have been. `NotSent` does not count towards the limits.
     pub(crate) fn may_retry(&self, status: Status, attempts: AttemptsConfig, now: Instant) -> bool {
-        let Some(route) = &self.route else { return false };
+        let Some(route) = self.route.as_ref().filter(|_| self.inquiry.is_none()) else { return false };
         let fits = match status {
             Status::NotSent => true,
             Status::Overloaded if self.endless.is_some() || !route.silent.is_empty() => true,
@@ -458,7 +466,10 @@ impl CallEntry {
 
     /// Whether another attempt could follow this one, once the request has gone to another node.
     pub(crate) fn is_movable(&self) -> bool {
-        self.route.is_some() && matches!(self.reply_to, ReplyTo::Peer { .. }) && !self.is_sent_once()
+        self.route.is_some()
+            && self.inquiry.is_none()
+            && matches!(self.reply_to, ReplyTo::Peer { .. })
+            && !self.is_sent_once()
     }
 
     /// Records that a queued call has started, and tells the node that thinks it is waiting.

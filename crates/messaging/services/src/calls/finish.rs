@@ -227,6 +227,7 @@ impl Router {
             entry.maybe_executed = true;
             self.cancel_call(hedge, now);
         }
+        let is_counted_by_parts = entry.gather.is_some();
         if let Some(gather) = entry.gather.take() {
             // The parent is never dispatched, but its children may have run.
             entry.maybe_executed = true;
@@ -252,6 +253,9 @@ impl Router {
             route.procedure.finished(&pick, outcome, entry.key, took, now);
         }
         let reply = &entry.end(reply);
+        if !is_counted_by_parts {
+            count_for_procedure(&entry, if cause == Cause::Cancelled { Status::Cancelled } else { reply.status }, now);
+        }
         match &entry.reply_to {
             ReplyTo::Peer { .. } if cause == Cause::Cancelled => self.record(&entry, provider, Status::Cancelled, now),
             _ if cause == Cause::Cancelled => {}
@@ -262,7 +266,10 @@ impl Router {
                 }
             }
             ReplyTo::Gather { parent, index } => self.gathered(*parent, *index, reply, now),
-            ReplyTo::Hedge { parent } => self.hedge_answered(id, *parent, reply, now),
+            ReplyTo::Hedge { parent } => {
+                let series = entry.route.as_mut().and_then(|route| route.series.take());
+                self.hedge_answered(id, *parent, series, reply, now);
+            }
         }
         if is_too_large_to_cache(&entry) {
             self.counts.too_large_to_cache.inc();
@@ -337,7 +344,7 @@ impl Router {
             span.end(&self.metrics.spans, provider, status, took);
         }
         // Only the caller's node counts a call.
-        let Some(route) = &entry.route else { return };
+        let Some(route) = entry.route.as_ref().filter(|_| entry.inquiry.is_none()) else { return };
         self.metrics.calls(status).inc();
         if matches!(status, Status::NoProvider | Status::NoPeers) {
             self.unserved.count(&route.procedure.name, now);
@@ -416,6 +423,18 @@ impl Router {
             }
         }
     }
+}
+
+/// Counts a call, or one part of a call to all, under its procedure and its provider's version.
+fn count_for_procedure(entry: &CallEntry, status: Status, now: Instant) {
+    let Some(route) = &entry.route else { return };
+    if entry.inquiry.is_some() || matches!(entry.reply_to, ReplyTo::Hedge { .. }) {
+        return;
+    }
+
+    let has_latency = status != Status::Cancelled && !entry.is_accepted();
+    let series = route.series.as_deref().unwrap_or_else(|| route.procedure.own_series());
+    series.record(status, has_latency.then(|| now.saturating_duration_since(entry.opened)));
 }
 
 /// Removes an attempt from the calls that wait for a lookup or for a provider.

@@ -17,7 +17,7 @@ use crate::calls::procedure::{Everyone, Procedure};
 use crate::calls::replies::{BUSY_MS, OUT_OF_MEMORY, TABLE_FULL, overloaded};
 use crate::calls::router::Router;
 use crate::calls::table::{Step, Stepped};
-use crate::find::{Providers, ProvidersError, Scope};
+use crate::find::{Provider, Providers, ProvidersError, Scope};
 
 /// Delay before answers are sent again after the caller's link had no memory for them.
 const MEMORY_RETRY: Duration = Duration::from_millis(10);
@@ -98,7 +98,7 @@ impl Router {
             return self.none_available(attempt, procedure, procedure.unavailable(now), now);
         }
         let Some(memory) = self.budget.try_reserve(0) else {
-            everyone.picks.iter().for_each(|(pick, _)| procedure.not_used(pick, now));
+            everyone.picks.iter().for_each(|(picked, _)| procedure.not_used(&picked.pick, now));
             return self.end_call(attempt, &overloaded(BUSY_MS, OUT_OF_MEMORY), now);
         };
 
@@ -186,17 +186,26 @@ impl Router {
         let Everyone { picks, missed, unseen, awaited } = everyone;
 
         // A node that has not listed its clients stands for them.
-        let missed: Vec<_> = unseen.iter().map(|node| (*node, *node)).chain(missed.iter().copied()).collect();
-        let child = |node, provider| Child { call: None, node, provider, parts: BytesMut::new() };
-        let called = picks.iter().map(|(pick, provider)| child(pick.id.node, *provider));
-        let children = called.chain(missed.iter().map(|(node, provider)| child(*node, *provider)));
+        let who = |one: &Provider| (one.node, one.provider, Some(one.instance));
+        let missed: Vec<_> = unseen.iter().map(|node| (*node, *node, None)).chain(missed.iter().map(who)).collect();
+        let children = picks.iter().map(|(_, one)| who(one)).chain(missed.iter().copied());
 
-        let added = self.table.with(attempt, |entry| Some(entry.gather.as_mut()?.grow(children, !awaited.is_empty())));
+        let added = self.table.with(attempt, |entry| {
+            let reads_instances = matches!(&entry.reply_to, ReplyTo::Peer { link, .. } if link.reads_instances());
+            let children = children.map(|(node, provider, instance)| Child {
+                call: None,
+                node,
+                provider,
+                instance: instance.filter(|_| reads_instances),
+                parts: BytesMut::new(),
+            });
+            Some(entry.gather.as_mut()?.grow(children, !awaited.is_empty()))
+        });
         let Some(Some(first)) = added else {
-            return picks.iter().for_each(|(pick, _)| procedure.not_used(pick, now));
+            return picks.iter().for_each(|(picked, _)| procedure.not_used(&picked.pick, now));
         };
 
-        for (index, (node, provider)) in missed.iter().enumerate() {
+        for (index, (node, provider, _)) in missed.iter().enumerate() {
             let why = if *provider == self.node {
                 "this node has not joined its realm yet, which may have more providers"
             } else if provider == node {
@@ -207,12 +216,12 @@ impl Router {
             self.gathered(attempt.call, first + picks.len() + index, &Reply::failure(0, Status::NotSent, why), now);
         }
 
-        for (index, (pick, _)) in (first..).zip(picks) {
+        for (index, (picked, _)) in (first..).zip(picks) {
             match self.open_child_call(attempt, procedure, index, now) {
-                Some(call) => self.send(call.attempt(0), procedure, (*pick, false), now),
+                Some(call) => self.send(call.attempt(0), procedure, picked.clone(), now),
                 // The table is full, or the parent has ended.
                 None => {
-                    procedure.not_used(pick, now);
+                    procedure.not_used(&picked.pick, now);
                     self.gathered(attempt.call, index, &overloaded(0, TABLE_FULL), now);
                 }
             }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use sinew_observe::CallSeries;
 use sinew_wire::call::{Flags, Reply, Status, Strategy};
 
 use crate::calls::entry::{CallRoute, ReplyTo, was_not_executed};
@@ -62,11 +63,21 @@ impl Router {
     }
 
     /// Handles the reply to a hedge. A result ends the parent call. After a failure the parent keeps waiting.
-    pub(crate) fn hedge_answered(self: &Arc<Self>, id: CallId, parent: CallId, reply: &Reply<'_>, now: Instant) {
+    pub(crate) fn hedge_answered(
+        self: &Arc<Self>,
+        id: CallId,
+        parent: CallId,
+        series: Option<Arc<CallSeries>>,
+        reply: &Reply<'_>,
+        now: Instant,
+    ) {
         let is_result = matches!(reply.status, Status::Ok | Status::Application);
         let first = self.table.step(parent, |entry| {
             let hedge = entry.route.as_mut().and_then(|route| route.hedge.take_if(|hedge| *hedge == id));
             if hedge.is_some() && is_result {
+                if let Some(route) = &mut entry.route {
+                    route.series = series;
+                }
                 return Step::Take;
             }
             entry.maybe_executed |= hedge.is_some() && !was_not_executed(reply.status);

@@ -24,8 +24,15 @@ impl Router {
     ) {
         let is_named = |one: &Provider| one.instance == request.target && one.provider.public_key()[..] == *request.key;
 
-        match (procedure.choose_named(self.node_and_directory(), all, is_named, excluded, now), all) {
-            (Chosen::One(pick, idempotent), _) => self.send(attempt, procedure, (pick, idempotent), now),
+        let chosen = match request.inquiry {
+            None => procedure.choose_named(self.node_and_directory(), all, is_named, excluded, now),
+            Some(_) => match procedure.find_named(self.node_and_directory(), all, is_named, now) {
+                Some(id) => return self.inquire(attempt, id, now),
+                None => Chosen::Unknown,
+            },
+        };
+        match (chosen, all) {
+            (Chosen::One(picked), _) => self.send(attempt, procedure, picked, now),
             (Chosen::Unavailable(unavailable), _) => self.none_available(attempt, procedure, unavailable, now),
             (_, None) => {
                 // The caller's lookup may be newer than the cached set.

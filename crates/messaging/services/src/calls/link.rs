@@ -82,6 +82,11 @@ impl CallLink {
         self.kind != PeerKind::Node
     }
 
+    /// Whether the peer reads [`sinew_wire::call::GatheredItem::instance`].
+    pub(crate) fn reads_instances(&self) -> bool {
+        self.kind == PeerKind::Unary || self.features.contains(Features::RELEASE_0_2_0)
+    }
+
     /// The quota `rate` for the calls of an SDK. The other protocols count their bytes as they read them.
     pub(crate) fn rate(&self) -> Option<u64> {
         self.permit.rate().filter(|_| matches!(self.kind, PeerKind::Client { .. }))

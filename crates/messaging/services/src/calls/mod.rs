@@ -17,7 +17,7 @@
 //!  data, credit ──► stream ────────────────────────────────────────────────► to the other end
 //! ```
 //!
-//! These files, and `timers`, `hedge`, `gather`, `coalesce`, `no_provider`, `endless`, `instance`, `serve`,
+//! These files, and `timers`, `hedge`, `gather`, `coalesce`, `no_provider`, `endless`, `instance`, `inquiry`, `serve`,
 //! `silence`, `moving`, `offer`, `drain`, `pace`, `notices` and `access`, add methods to one `Router`. The other files
 //! define the state that it holds.
 //!
@@ -55,6 +55,7 @@ mod handle;
 mod handled;
 mod hedge;
 mod id;
+mod inquiry;
 mod instance;
 mod link;
 mod load;
@@ -65,6 +66,7 @@ mod notices;
 mod offer;
 mod pace;
 mod procedure;
+mod procedures;
 mod provider;
 mod queue;
 mod replies;

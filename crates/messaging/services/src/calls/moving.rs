@@ -67,9 +67,9 @@ impl Router {
             return;
         }
 
-        let present = route.pick.map(|pick| pick.id);
-        let avoided = route.excluded.iter().copied().chain(present).collect();
-        let (listed, needs_task) = route.procedure.waiting.add(attempt, entry.opened, avoided, now);
+        let Some(present) = route.pick else { return };
+        let avoided = route.excluded.iter().copied().chain([present.id]).collect();
+        let (listed, needs_task) = route.procedure.waiting.add(attempt, entry.opened, avoided, present.weight, now);
         route.listed = Some(listed);
 
         if needs_task {
@@ -79,7 +79,7 @@ impl Router {
 
     /// Handles the offer of a provider on this node or on another.
     pub(crate) fn offered(&self, name: &str, offer: Offer, now: Instant) {
-        let is_taken = self.procedures.get(name, now).is_some_and(|procedure| procedure.waiting.offer(offer));
+        let is_taken = self.procedures.get(name, now).is_some_and(|procedure| procedure.offer(offer, now));
         if !is_taken {
             self.decline(offer.from, offer.slots, now);
         }
@@ -96,9 +96,9 @@ impl Router {
     /// Recalls a waiting call for each slot of an offer, and declines the slots that are left.
     fn use_offer(self: &Arc<Self>, procedure: &Procedure, offer: Offer, asked: &mut Asked, now: Instant) {
         let mut left = offer.slots;
-        if procedure.may_take_over(&offer.from, now) {
+        if let Some(weight) = procedure.weight_of_taker(&offer.from, now) {
             while left > 0
-                && let Some(attempt) = procedure.waiting.assign(offer, now)
+                && let Some(attempt) = procedure.waiting.assign(offer, weight, now)
             {
                 left -= 1;
                 self.recall(attempt, now);

@@ -1,12 +1,13 @@
 //! The routing state of each procedure, on the caller's node.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
-use hashbrown::{DefaultHashBuilder, HashMap, HashSet};
-use parking_lot::{Mutex, RwLock};
+use hashbrown::{HashMap, HashSet};
+use parking_lot::Mutex;
+use sinew_observe::{CallSeries, ProcedureMetrics};
 use sinew_wire::call::{Status, Strategy};
 use sinew_wire::{CachePolicy, PeerId, ProviderHealth};
 
@@ -14,11 +15,8 @@ use crate::calls::directory::Directory;
 use crate::calls::handled::Handled;
 use crate::calls::id::Attempt;
 use crate::calls::sticky::KeyHash;
-use crate::calls::waiting::WaitingCalls;
-use crate::choice::{
-    BalanceConfig, Balancer, Candidate, Choice, InstanceId, InstanceView, Outcome, Pick, RetryBudget, RetryConfig,
-    Urgency,
-};
+use crate::calls::waiting::{Offer, WaitingCalls};
+use crate::choice::{Balancer, Candidate, Choice, InstanceId, InstanceView, Outcome, Pick, RetryBudget, Urgency};
 use crate::find::{Provider, Providers, Scope};
 
 /// How often an unchanged provider set is read from discovery again. Discovery refreshes only the sets that are read.
@@ -27,15 +25,24 @@ const REFRESH_INTERVAL: Duration = Duration::from_millis(200);
 /// The latency assumed until the procedure's 95th percentile is known.
 const ASSUMED_P95: Duration = Duration::from_secs(1);
 
-/// How long after its last call a procedure is kept when its providers have gone. They may only be restarting.
-const KEPT_WITHOUT_PROVIDERS: Duration = Duration::from_secs(60);
-
 /// A procedure that clients of this node call.
+///
+/// The calls for one version have a `Procedure` of their own, which knows only the providers of that version. So no
+/// retry, hedge or move of such a call can reach another one.
 #[derive(Debug)]
 pub(crate) struct Procedure {
     pub(crate) name: Arc<str>,
+    /// The name, followed by the version if there is one.
+    pub(crate) key: Arc<str>,
+    pub(crate) version: Option<Arc<str>>,
+    /// For a version: keeps the whole procedure in the table, because offers name only that.
+    _whole: Option<Arc<Self>>,
+    versions: Mutex<Vec<Weak<Self>>>,
+    /// Counts the calls for which no provider was chosen.
+    own_series: OnceLock<Arc<CallSeries>>,
+    metrics: ProcedureMetrics,
     /// Time of the last call, in milliseconds since the node started.
-    used: AtomicU64,
+    pub(crate) used: AtomicU64,
     state: Mutex<State>,
     pub(crate) waiters: Mutex<ProviderWaiters>,
     pub(crate) waiting: Arc<WaitingCalls>,
@@ -64,6 +71,8 @@ struct State {
     balancer: Balancer,
     /// What the balancer was given last.
     candidates: Vec<Candidate>,
+    /// The series of each listed provider's version, by the balancer's slots.
+    series: Vec<Option<Arc<CallSeries>>>,
     retries: RetryBudget,
     set: Option<Arc<Providers>>,
     /// Discovery's revision when `set` was read.
@@ -81,10 +90,10 @@ struct State {
 /// The providers of a call to all.
 #[derive(Debug, Default)]
 pub(crate) struct Everyone {
-    /// Those to call, each with its client.
-    pub(crate) picks: Vec<(Pick, PeerId)>,
-    /// The node and client of those that cannot be called.
-    pub(crate) missed: Vec<(PeerId, PeerId)>,
+    /// Those to call.
+    pub(crate) picks: Vec<(Picked, Provider)>,
+    /// Those that cannot be called.
+    pub(crate) missed: Vec<Provider>,
     /// The nodes that may have providers, and will not list them.
     pub(crate) unseen: Vec<PeerId>,
     /// The members that are up and have yet to list their providers.
@@ -100,11 +109,19 @@ pub(crate) struct Properties {
     pub(crate) results: u64,
 }
 
+/// A provider that was chosen, and is already counted as started.
+#[derive(Debug, Clone)]
+pub(crate) struct Picked {
+    pub(crate) pick: Pick,
+    /// Whether the procedure is idempotent.
+    pub(crate) idempotent: bool,
+    pub(crate) series: Option<Arc<CallSeries>>,
+}
+
 /// The result of choosing a provider.
 #[derive(Debug)]
 pub(crate) enum Chosen {
-    /// The provider, already counted as started, and whether the procedure is idempotent.
-    One(Pick, bool),
+    One(Picked),
     /// Results are cacheable, so check the cache first.
     Cacheable(Properties),
     /// The providers must be looked up first.
@@ -124,19 +141,39 @@ pub(crate) struct Unavailable {
     pub(crate) next: Option<Duration>,
     /// Whether a breaker is open because its provider was unreachable.
     pub(crate) unreachable: bool,
+    /// Says why, if the providers want no calls.
+    pub(crate) resting: Option<&'static str>,
+    /// Whether some nodes have not listed their providers.
+    pub(crate) is_partial: bool,
 }
 
 impl Procedure {
-    fn new(name: Arc<str>, balance: BalanceConfig, retry: RetryConfig, seed: u64, now: Instant) -> Self {
-        Self {
-            name,
+    /// `part` is the whole procedure and a version, if this one is for the calls for that version.
+    pub(crate) fn new(
+        key: Arc<str>,
+        part: Option<(&Arc<Self>, &str)>,
+        balancer: Balancer,
+        retries: RetryBudget,
+        metrics: ProcedureMetrics,
+        now: Instant,
+    ) -> Arc<Self> {
+        let (whole, version) = part.unzip();
+        let procedure = Arc::new(Self {
+            name: Arc::clone(whole.map_or(&key, |whole| &whole.name)),
+            key,
+            version: version.map(Arc::from),
+            _whole: whole.cloned(),
+            versions: Mutex::default(),
+            own_series: OnceLock::new(),
+            metrics,
             used: AtomicU64::new(0),
             waiters: Mutex::default(),
             waiting: Arc::default(),
             state: Mutex::new(State {
-                balancer: Balancer::new(balance, seed),
+                balancer,
                 candidates: Vec::new(),
-                retries: RetryBudget::new(retry, now),
+                series: Vec::new(),
+                retries,
                 set: None,
                 seen: 0,
                 refreshed: now,
@@ -145,7 +182,36 @@ impl Procedure {
                 widest: None,
                 lookups: BTreeMap::new(),
             }),
+        });
+
+        if let Some(whole) = whole {
+            let mut versions = whole.versions.lock();
+            versions.retain(|other| other.strong_count() > 0);
+            versions.push(Arc::downgrade(&procedure));
         }
+        procedure
+    }
+
+    /// Whether its calls may go to this provider.
+    fn admits(&self, provider: &Provider) -> bool {
+        self.version.is_none() || self.version == provider.release
+    }
+
+    /// The series of the calls for which no provider was chosen.
+    pub(crate) fn own_series(&self) -> &CallSeries {
+        let version = self.version.as_deref().unwrap_or_default();
+        self.own_series.get_or_init(|| match self.state.lock().candidates.is_empty() {
+            true => self.metrics.without_provider(&self.name, version),
+            false => self.metrics.of_provider(&self.name, version),
+        })
+    }
+
+    /// Passes an offer to the waiting calls for the provider's version, or else to the others. Returns whether it is taken.
+    pub(crate) fn offer(&self, offer: Offer, now: Instant) -> bool {
+        let versions: Vec<_> = self.versions.lock().iter().filter_map(Weak::upgrade).collect();
+        let mut wanting = versions.iter().filter(|one| one.waiting.len() > 0);
+        wanting.any(|one| one.weight_of_taker(&offer.from, now).is_some() && one.waiting.offer(offer))
+            || self.waiting.offer(offer)
     }
 
     /// Chooses the provider for a call. `all` is the result of a lookup of all providers that it has waited for.
@@ -160,8 +226,8 @@ impl Procedure {
     ) -> Chosen {
         let mut state = self.state.lock();
         if let Some(all) = all {
-            state.apply(all, node, now);
-        } else if !state.refresh(&self.name, node, directory, now) || !state.suffices_for(how.strategy) {
+            state.apply(self, all, node, now);
+        } else if !state.refresh(self, node, directory, now) || !state.suffices_for(how.strategy) {
             return Chosen::Unknown;
         } else if state.lacks_others() && state.balancer.has_only_failing_locals() {
             return Chosen::Failing;
@@ -171,11 +237,10 @@ impl Procedure {
         }
         match state.balancer.choose(how, exclude, now) {
             Some(pick) => {
-                state.balancer.started(&pick, now);
                 if exclude.is_empty() {
                     state.retries.called();
                 }
-                Chosen::One(pick, state.properties.idempotent)
+                Chosen::One(state.start(pick, now))
             }
             None => Chosen::Unavailable(state.unavailable(now)),
         }
@@ -191,41 +256,47 @@ impl Procedure {
         now: Instant,
     ) -> Chosen {
         let mut state = self.state.lock();
-        if let Some(all) = all {
-            state.apply(all, node, now);
-        } else if !state.refresh(&self.name, node, directory, now) {
-            return Chosen::Unknown;
-        }
-
-        let providers = state.set.iter().flat_map(|set| &set.instances);
-        let named: Vec<InstanceId> = providers.filter(|one| is_named(one)).map(id_of).collect();
+        let named = state.named(self, (node, directory), all, is_named, now);
         if named.is_empty() {
             return Chosen::Unknown;
         }
 
         let pick = state.balancer.choose_all(now).find(|pick| named.contains(&pick.id) && !exclude.contains(&pick.id));
-        let Some(pick) = pick else { return Chosen::Unavailable(state.unavailable(now)) };
-        state.balancer.started(&pick, now);
-        Chosen::One(pick, state.properties.idempotent)
+        let Some(pick) = pick else {
+            let is_down = named.iter().all(|id| state.balancer.is_down(id));
+            let resting = is_down.then_some("that instance has set its health to down");
+            return Chosen::Unavailable(Unavailable { resting, ..state.unavailable(now) });
+        };
+        Chosen::One(state.start(pick, now))
+    }
+
+    /// The provider that the caller has named, whether or not it takes calls.
+    pub(crate) fn find_named(
+        &self,
+        discovery: (PeerId, &dyn Directory),
+        all: Option<&Arc<Providers>>,
+        is_named: impl Fn(&Provider) -> bool,
+        now: Instant,
+    ) -> Option<InstanceId> {
+        self.state.lock().named(self, discovery, all, is_named, now).first().copied()
     }
 
     /// The providers that may take over calls which wait elsewhere. Returns `None` if a lookup is needed.
     pub(crate) fn takers(&self, (node, directory): (PeerId, &dyn Directory), now: Instant) -> Option<Vec<InstanceId>> {
         let mut state = self.state.lock();
-        state.refresh(&self.name, node, directory, now).then(|| state.balancer.takers(now))
+        state.refresh(self, node, directory, now).then(|| state.balancer.takers(now))
     }
 
-    /// Whether a provider is among the [`Self::takers`].
-    pub(crate) fn may_take_over(&self, id: &InstanceId, now: Instant) -> bool {
-        self.state.lock().balancer.choose_taker(id, now).is_some()
+    /// The weight of a provider, if it is among the [`Self::takers`].
+    pub(crate) fn weight_of_taker(&self, id: &InstanceId, now: Instant) -> Option<u16> {
+        self.state.lock().balancer.choose_taker(id, now).map(|pick| pick.weight)
     }
 
     /// Like [`Self::choose`], for a call to which this provider has offered a slot.
-    pub(crate) fn choose_taker(&self, id: &InstanceId, now: Instant) -> Option<(Pick, bool)> {
+    pub(crate) fn choose_taker(&self, id: &InstanceId, now: Instant) -> Option<Picked> {
         let mut state = self.state.lock();
         let pick = state.balancer.choose_taker(id, now)?;
-        state.balancer.started(&pick, now);
-        Some((pick, state.properties.idempotent))
+        Some(state.start(pick, now))
     }
 
     /// Like [`Self::choose`], with [`Balancer::choose_in_time`].
@@ -235,14 +306,13 @@ impl Procedure {
         urgency: Urgency,
         exclude: &[InstanceId],
         now: Instant,
-    ) -> Option<(Pick, bool)> {
+    ) -> Option<Picked> {
         let mut state = self.state.lock();
         // Without a fresh set, the balancer still has the previous one.
-        state.refresh(&self.name, node, directory, now);
+        state.refresh(self, node, directory, now);
 
         let pick = state.balancer.choose_in_time(urgency, exclude, now)?;
-        state.balancer.started(&pick, now);
-        Some((pick, state.properties.idempotent))
+        Some(state.start(pick, now))
     }
 
     /// See [`Balancer::was_too_busy`].
@@ -285,8 +355,8 @@ impl Procedure {
 
         let mut state = self.state.lock();
         if let Some(all) = all {
-            state.apply(all, node, now);
-        } else if !state.refresh(&self.name, node, directory, now) || !state.suffices_for(Strategy::All) {
+            state.apply(self, all, node, now);
+        } else if !state.refresh(self, node, directory, now) || !state.suffices_for(Strategy::All) {
             return None;
         }
 
@@ -308,12 +378,11 @@ impl Procedure {
         let available: HashMap<InstanceId, Pick> = state.balancer.choose_all(now).map(|pick| (pick.id, pick)).collect();
         let mut picks = Vec::new();
         let mut missed = Vec::new();
-        for one in new {
+        for one in new.into_iter().filter(|one| self.admits(one)) {
             if let Some(pick) = available.get(&id_of(one)) {
-                state.balancer.started(pick, now);
-                picks.push((*pick, one.provider));
+                picks.push((Picked { idempotent: false, ..state.start(*pick, now) }, one.clone()));
             } else if one.health != ProviderHealth::Down {
-                missed.push((one.node, one.provider));
+                missed.push(one.clone());
             }
         }
         Some(Everyone { picks, missed, unseen, awaited })
@@ -332,7 +401,7 @@ impl Procedure {
         now: Instant,
     ) -> bool {
         let mut state = self.state.lock();
-        state.refresh(&self.name, node, directory, now) && state.balancer.choose_all(now).any(|pick| fits(&pick.id))
+        state.refresh(self, node, directory, now) && state.balancer.choose_all(now).any(|pick| fits(&pick.id))
     }
 
     /// Records the outcome of an attempt.
@@ -407,7 +476,7 @@ impl Procedure {
     ) -> Vec<Attempt> {
         let mut state = self.state.lock();
         match set {
-            Some(set) => state.apply(set, node, now),
+            Some(set) => state.apply(self, set, node, now),
             None => state.set = None,
         }
         if scope == Scope::All {
@@ -421,16 +490,41 @@ impl Procedure {
     }
 
     /// Whether no call or lookup uses it. The answer holds only while the table of procedures is locked.
-    fn is_idle(self: &Arc<Self>) -> bool {
+    pub(crate) fn is_idle(self: &Arc<Self>) -> bool {
         Arc::strong_count(self) == 1 && self.state.lock().lookups.is_empty()
     }
 
-    fn had_provider_on(&self, is_node: impl Fn(&PeerId) -> bool) -> bool {
+    pub(crate) fn had_provider_on(&self, is_node: impl Fn(&PeerId) -> bool) -> bool {
         self.state.lock().last_set.iter().flat_map(|set| &set.instances).any(|provider| is_node(&provider.node))
     }
 }
 
 impl State {
+    fn start(&mut self, pick: Pick, now: Instant) -> Picked {
+        self.balancer.started(&pick, now);
+        let series = self.series.get(pick.slot as usize).cloned().flatten();
+        Picked { pick, idempotent: self.properties.idempotent, series }
+    }
+
+    /// The providers that a caller has named. Empty if a lookup may be needed.
+    fn named(
+        &mut self,
+        procedure: &Procedure,
+        (node, directory): (PeerId, &dyn Directory),
+        all: Option<&Arc<Providers>>,
+        is_named: impl Fn(&Provider) -> bool,
+        now: Instant,
+    ) -> Vec<InstanceId> {
+        if let Some(all) = all {
+            self.apply(procedure, all, node, now);
+        } else if !self.refresh(procedure, node, directory, now) {
+            return Vec::new();
+        }
+
+        let providers = self.set.iter().flat_map(|set| &set.instances);
+        providers.filter(|one| is_named(one) && procedure.admits(one)).map(id_of).collect()
+    }
+
     /// A strategy that depends on the whole set never takes a part of it without having asked for the rest.
     fn suffices_for(&self, strategy: Strategy) -> bool {
         self.set.as_ref().is_some_and(|set| match strategy {
@@ -447,15 +541,23 @@ impl State {
 
     fn unavailable(&self, now: Instant) -> Unavailable {
         let Self { balancer, .. } = self;
+        let is_partial = self.set.as_ref().is_some_and(|set| !set.unlisted.is_empty());
+        let is_resting = !balancer.is_empty() && balancer.is_resting();
+        let why = match is_partial {
+            true => "no provider takes calls, but a node that may have one has not answered",
+            false => "every provider has set its health to down, or has the weight 0",
+        };
         Unavailable {
             providers: balancer.len(),
             next: balancer.next_probe(now),
             unreachable: balancer.is_any_unreachable(),
+            resting: is_resting.then_some(why),
+            is_partial,
         }
     }
 
     /// Updates the provider set from discovery. Returns `false` if a lookup is needed.
-    fn refresh(&mut self, name: &str, node: PeerId, directory: &dyn Directory, now: Instant) -> bool {
+    fn refresh(&mut self, procedure: &Procedure, node: PeerId, directory: &dyn Directory, now: Instant) -> bool {
         // Read the revision first, so that a concurrent change causes another update.
         let revision = directory.revision();
         if self.set.is_some()
@@ -464,20 +566,21 @@ impl State {
         {
             return true;
         }
-        let Some(set) = directory.providers_now(name) else {
+        let Some(set) = directory.providers_now(&procedure.name) else {
             self.set = None;
             return false;
         };
-        self.apply(&set, node, now);
+        self.apply(procedure, &set, node, now);
         (self.seen, self.refreshed) = (revision, now);
         true
     }
 
-    fn apply(&mut self, set: &Arc<Providers>, node: PeerId, now: Instant) {
+    fn apply(&mut self, procedure: &Procedure, set: &Arc<Providers>, node: PeerId, now: Instant) {
         if self.set.as_ref().is_some_and(|known| known.revision == set.revision) {
             return;
         }
-        let mut candidates: Vec<Candidate> = set.instances.iter().map(|provider| candidate(provider, node)).collect();
+        let providers: Vec<&Provider> = set.instances.iter().filter(|one| procedure.admits(one)).collect();
+        let mut candidates: Vec<Candidate> = providers.iter().map(|provider| candidate(provider, node)).collect();
 
         // While a node is asked again, its providers get no calls, but keep their breakers and statistics.
         let mut awaited: HashSet<&PeerId> = set.unlisted.iter().collect();
@@ -486,12 +589,13 @@ impl State {
         candidates.extend(kept.map(|former| Candidate { health: ProviderHealth::Down, ..*former }));
         self.balancer.set(&candidates, now);
         self.candidates = candidates;
+        self.series = series_by_slot(procedure, &providers, &self.balancer);
 
         let results = match self.last_set.replace(Arc::clone(set)) {
             Some(before) if all_remain(&before, set) => self.properties.results,
             _ => set.revision,
         };
-        self.properties = Properties { results, ..properties_of(set) };
+        self.properties = Properties { results, ..properties_of(&providers) };
         self.set = Some(Arc::clone(set));
     }
 }
@@ -506,18 +610,34 @@ fn candidate(provider: &Provider, node: PeerId) -> Candidate {
         local: provider.node == node,
         health: provider.health,
         concurrency: provider.procedure.concurrency,
+        weight: provider.weight,
     }
 }
 
+fn series_by_slot(procedure: &Procedure, providers: &[&Provider], balancer: &Balancer) -> Vec<Option<Arc<CallSeries>>> {
+    let mut by_version = HashMap::new();
+    let mut by_slot = Vec::new();
+    for provider in providers {
+        let Some(slot) = balancer.slot(&id_of(provider)).map(|slot| slot as usize) else { continue };
+        let version = provider.release.as_deref().unwrap_or_default();
+        let series =
+            by_version.entry(version).or_insert_with(|| procedure.metrics.of_provider(&procedure.name, version));
+
+        by_slot.resize(by_slot.len().max(slot + 1), None);
+        by_slot[slot] = Some(Arc::clone(series));
+    }
+    by_slot
+}
+
 /// A call may go to any provider, so a property applies only if all of them declare it.
-fn properties_of(set: &Providers) -> Properties {
-    let mut providers = set.instances.iter().map(|provider| &provider.procedure);
+fn properties_of(all: &[&Provider]) -> Properties {
+    let mut providers = all.iter().map(|provider| &provider.procedure);
     let Some(first) = providers.next() else { return Properties::default() };
     let agree = providers.all(|other| other.cache == first.cache);
     Properties {
-        idempotent: set.instances.iter().all(|provider| provider.procedure.idempotent),
+        idempotent: all.iter().all(|provider| provider.procedure.idempotent),
         cache: first.cache.clone().filter(|_| agree).map(Arc::new),
-        results: set.revision,
+        results: 0,
     }
 }
 
@@ -527,91 +647,8 @@ fn all_remain(before: &Providers, now: &Providers) -> bool {
     let now: HashMap<InstanceId, &Provider> = now.instances.iter().map(|one| (id_of(one), one)).collect();
     before.instances.iter().all(|one| {
         now.get(&id_of(one)).is_some_and(|same| {
-            (one.provider, one.instance, &one.procedure) == (same.provider, same.instance, &same.procedure)
+            (one.provider, one.instance, &one.procedure, &one.release)
+                == (same.provider, same.instance, &same.procedure, &same.release)
         })
     })
-}
-
-/// The procedures that were called recently.
-#[derive(Debug)]
-pub(crate) struct Procedures {
-    by_name: RwLock<HashMap<Arc<str>, Arc<Procedure>>>,
-    max: usize,
-    balance: BalanceConfig,
-    retry: RetryConfig,
-    since: Instant,
-    hasher: DefaultHashBuilder,
-}
-
-impl Procedures {
-    pub(crate) fn new(max: usize, balance: BalanceConfig, retry: RetryConfig, now: Instant) -> Self {
-        let by_name = RwLock::default();
-        Self { by_name, max: max.max(1), balance, retry, since: now, hasher: DefaultHashBuilder::default() }
-    }
-
-    pub(crate) fn get(&self, name: &str, now: Instant) -> Option<Arc<Procedure>> {
-        let procedure = self.by_name.read().get(name).map(Arc::clone)?;
-        procedure.used.store(self.millis(now), Ordering::Relaxed);
-        Some(procedure)
-    }
-
-    /// `name` must already be validated.
-    pub(crate) fn get_or_insert(&self, name: &str, now: Instant) -> Arc<Procedure> {
-        let mut by_name = self.by_name.write();
-        if let Some(known) = by_name.get(name) {
-            return Arc::clone(known);
-        }
-        if by_name.len() >= self.max {
-            Self::make_room(&mut by_name, self.max);
-        }
-        let name: Arc<str> = name.into();
-        let seed = std::hash::BuildHasher::hash_one(&self.hasher, &*name);
-        let procedure = Procedure::new(Arc::clone(&name), self.balance.clone(), self.retry, seed, now);
-        procedure.used.store(self.millis(now), Ordering::Relaxed);
-        let procedure = Arc::new(procedure);
-        by_name.insert(name, Arc::clone(&procedure));
-        procedure
-    }
-
-    /// Evicts up to an eighth of the procedures, least recently used first. Those with open calls stay.
-    fn make_room(by_name: &mut HashMap<Arc<str>, Arc<Procedure>>, max: usize) {
-        let mut idle: Vec<_> = by_name
-            .values()
-            .filter(|procedure| procedure.is_idle())
-            .map(|procedure| (procedure.used.load(Ordering::Relaxed), Arc::clone(&procedure.name)))
-            .collect();
-        idle.sort_unstable();
-        for (_, name) in idle.into_iter().take(max / 8 + 1) {
-            by_name.remove(&name);
-        }
-    }
-
-    /// Evicts the procedures that are no longer called, and whose providers were all on nodes that are not up.
-    pub(crate) fn forget_departed(&self, is_up: impl Fn(&PeerId) -> bool, now: Instant) {
-        let Some(cutoff) = self.millis(now).checked_sub(KEPT_WITHOUT_PROVIDERS.as_millis() as u64) else { return };
-        let is_unused = |procedure: &Procedure| procedure.used.load(Ordering::Relaxed) <= cutoff;
-
-        // Every call reads the table, so the scan does not lock it.
-        let departed = self.all().into_iter().filter(|one| is_unused(one) && !one.had_provider_on(&is_up));
-        let names: Vec<_> = departed.map(|procedure| Arc::clone(&procedure.name)).collect();
-
-        for name in names {
-            let mut by_name = self.by_name.write();
-            if by_name.get(&name).is_some_and(|procedure| is_unused(procedure) && procedure.is_idle()) {
-                by_name.remove(&name);
-            }
-        }
-    }
-
-    pub(crate) fn len(&self) -> usize {
-        self.by_name.read().len()
-    }
-
-    pub(crate) fn all(&self) -> Vec<Arc<Procedure>> {
-        self.by_name.read().values().cloned().collect()
-    }
-
-    fn millis(&self, now: Instant) -> u64 {
-        now.saturating_duration_since(self.since).as_millis() as u64
-    }
 }

@@ -37,6 +37,7 @@ pub(crate) struct LocalProvider {
     slots: AtomicUsize,
     health: AtomicU8,
     idempotent: AtomicBool,
+    version: Mutex<Option<String>>,
     state: Mutex<State>,
 }
 
@@ -132,6 +133,7 @@ impl LocalProvider {
             slots: AtomicUsize::new(concurrency),
             health: AtomicU8::new(ProviderHealth::Good as u8),
             idempotent: AtomicBool::new(false),
+            version: Mutex::default(),
             state: Mutex::new(state),
         }
     }
@@ -305,6 +307,14 @@ impl LocalProvider {
 
     pub(crate) fn set_idempotent(&self, idempotent: bool) {
         self.idempotent.store(idempotent, Ordering::Relaxed);
+    }
+
+    pub(crate) fn has_version(&self, version: &str) -> bool {
+        self.version.lock().as_deref() == Some(version)
+    }
+
+    pub(crate) fn set_version(&self, version: Option<String>) {
+        *self.version.lock() = version;
     }
 
     pub(crate) fn load(&self) -> Load {

@@ -10,12 +10,12 @@ use crate::calls::entry::{Caching, LastFailure, Stage};
 use crate::calls::finish::Cause;
 use crate::calls::id::Attempt;
 use crate::calls::node_links::LinkLookup;
-use crate::calls::procedure::{Chosen, Procedure, Unavailable};
+use crate::calls::procedure::{Chosen, Picked, Procedure, Unavailable};
 use crate::calls::provider::{Admission, Applicant, LocalProvider};
 use crate::calls::replies::{BUSY_MS, FULL_OF_STREAMS, overloaded, too_late};
 use crate::calls::router::Router;
 use crate::calls::wants::Asker;
-use crate::choice::{Choice, InstanceId, Pick, Urgency};
+use crate::choice::{Choice, InstanceId, Urgency};
 use crate::find::{Providers, ProvidersError, Scope};
 
 /// Queued calls rejected before the task yields.
@@ -64,7 +64,7 @@ impl Router {
         };
         match procedure.choose(self.node_and_directory(), all, Choice { strategy, key }, &excluded, may_use_cache, now)
         {
-            Chosen::One(pick, idempotent) => self.send(attempt, &procedure, (pick, idempotent), now),
+            Chosen::One(picked) => self.send(attempt, &procedure, picked, now),
             Chosen::Cacheable(properties) => self.answer_from_cache(attempt, &properties, now),
             Chosen::Unknown if strategy == Strategy::Sticky => self.resolve(attempt, &procedure, Scope::All),
             Chosen::Unknown => self.resolve(attempt, &procedure, Scope::Sample),
@@ -83,13 +83,13 @@ impl Router {
         now: Instant,
     ) {
         let choose = || procedure.choose_in_time(self.node_and_directory(), urgency, asked, now);
-        let Some((pick, idempotent)) = (asked.len() < MAX_ASKED).then(choose).flatten() else {
+        let Some(picked) = (asked.len() < MAX_ASKED).then(choose).flatten() else {
             return self.none_available(attempt, procedure, procedure.unavailable(now), now);
         };
 
-        self.table.with(attempt, |entry| entry.route.iter_mut().for_each(|route| route.asked.push(pick.id)));
+        self.table.with(attempt, |entry| entry.route.iter_mut().for_each(|route| route.asked.push(picked.pick.id)));
         self.counts.retried.inc();
-        self.send(attempt, procedure, (pick, idempotent), now);
+        self.send(attempt, procedure, picked, now);
     }
 
     /// Sends a call to the instance that was chosen.
@@ -97,12 +97,13 @@ impl Router {
         self: &Arc<Self>,
         attempt: Attempt,
         procedure: &Procedure,
-        (pick, idempotent): (Pick, bool),
+        Picked { pick, idempotent, series }: Picked,
         now: Instant,
     ) {
         let updated = self.table.with(attempt, |entry| {
             let Some(route) = &mut entry.route else { return None };
             route.pick = Some(pick);
+            route.series = series;
             route.idempotent |= idempotent;
             route.offered = route.offered.filter(|id| *id == pick.id);
             let offered_to = route.offered.map(|_| Asker::ThisNode);
@@ -139,7 +140,7 @@ impl Router {
         }
     }
 
-    fn send_to_node(self: &Arc<Self>, attempt: Attempt, target: InstanceId, now: Instant) {
+    pub(crate) fn send_to_node(self: &Arc<Self>, attempt: Attempt, target: InstanceId, now: Instant) {
         let lookup = match self.nodes.link(&target.node) {
             Some(link) => LinkLookup::Ready(link),
             None => self.nodes.link_or_wait(target.node, attempt),
@@ -272,14 +273,25 @@ impl Router {
             ProvidersError::NoPeers => Status::NoPeers,
             ProvidersError::TimedOut | ProvidersError::Refused(_) => Status::NotSent,
         };
+        self.wait_or_fail(attempt, procedure, status, &error.to_string(), now);
+    }
+
+    /// Fails a call that has no provider, unless one is expected to return.
+    fn wait_or_fail(
+        self: &Arc<Self>,
+        attempt: Attempt,
+        procedure: &Arc<Procedure>,
+        status: Status,
+        text: &str,
+        now: Instant,
+    ) {
         let returns = self.directory.returns_until(&procedure.name);
         if let Some(Some((status, until))) =
             self.table.with(attempt, |entry| entry.wait_after_lookup(status, returns, now))
         {
             return self.wait_for_provider(attempt, procedure, status, until);
         }
-        let text = error.to_string();
-        self.end_call(attempt, &Reply::failure(0, status, &text), now);
+        self.end_call(attempt, &Reply::failure(0, status, text), now);
     }
 
     /// Handles a call for which every known provider is unavailable or was already tried.
@@ -287,7 +299,7 @@ impl Router {
         self: &Arc<Self>,
         attempt: Attempt,
         procedure: &Arc<Procedure>,
-        Unavailable { providers, next, unreachable }: Unavailable,
+        Unavailable { providers, next, unreachable, resting, is_partial }: Unavailable,
         now: Instant,
     ) {
         // A missing provider suggests that the set is stale, so look it up again, once.
@@ -300,9 +312,10 @@ impl Router {
             let declined = route.declined.clone();
             // A draining node does not wait for providers, so it asks for them now.
             let is_busy = self.is_draining() || last.is_some_and(|last| last.status == Status::Overloaded);
+            let needs_others = is_busy || providers == 0 || resting.is_some();
             Some((
                 missed && first,
-                is_busy && !std::mem::replace(&mut route.has_asked_all, true),
+                needs_others && !std::mem::replace(&mut route.has_asked_all, true),
                 last,
                 declined,
                 entry.waits_for_provider(unreachable).then_some(entry.deadline),
@@ -328,7 +341,15 @@ impl Router {
                 });
                 Reply { code, retry_after_ms, ..Reply::failure(0, status, text) }
             }
-            None if providers == 0 => Reply::failure(0, Status::NoProvider, "nobody provides it"),
+            None if resting.is_some() => Reply::failure(0, Status::NotSent, resting.unwrap_or_default()),
+            None if providers == 0 => {
+                let (status, text) = match &procedure.version {
+                    _ if is_partial => (Status::NotSent, "a node that may have providers has not answered".to_owned()),
+                    Some(version) => (Status::NoProvider, format!("nobody provides version {version}")),
+                    None => (Status::NoProvider, "nobody provides it".to_owned()),
+                };
+                return self.wait_or_fail(attempt, procedure, status, &text, now);
+            }
             None => {
                 let next = next.map_or(BUSY_MS, |next| u32::try_from(next.as_millis()).unwrap_or(u32::MAX).max(1));
                 overloaded(next, "all providers have failed recently")
@@ -337,7 +358,7 @@ impl Router {
         self.give_up(attempt, procedure, &reply, now);
     }
 
-    fn provider_gone(self: &Arc<Self>, attempt: Attempt, now: Instant) {
+    pub(crate) fn provider_gone(self: &Arc<Self>, attempt: Attempt, now: Instant) {
         let reply = Reply::failure(0, Status::NotSent, "there is no such provider any more");
         self.end_attempt(attempt, None, Cause::Gone, &reply, now);
     }

@@ -17,7 +17,7 @@ use crate::calls::config::CallsConfig;
 use crate::calls::directory::Directory;
 use crate::calls::link::{CallLink, PeerKind};
 use crate::calls::node_links::NodeLinks;
-use crate::calls::procedure::Procedures;
+use crate::calls::procedures::Procedures;
 use crate::calls::provider::LocalProvider;
 use crate::calls::table::Table;
 use crate::calls::tally::Tally;
@@ -116,7 +116,13 @@ impl Router {
         Self {
             table: Table::new(config.stripes, config.max_calls, now),
             endless: Tally::default(),
-            procedures: Procedures::new(config.procedures, config.balance.clone(), config.retry, now),
+            procedures: Procedures::new(
+                config.procedures,
+                config.balance.clone(),
+                config.retry,
+                metrics.procedures.clone(),
+                now,
+            ),
             nodes: NodeLinks::new(config.waiting_per_node),
             instances: RwLock::default(),
             sessions: RwLock::default(),

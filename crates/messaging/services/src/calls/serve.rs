@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use sinew_connection::clock;
 use sinew_wire::call::{Reply, Status};
-use sinew_wire::{ProviderHealth, Refusal, Serve};
+use sinew_wire::{ProviderHealth, Refusal, Serve, rollout};
 
 use crate::calls::finish::Cause;
 use crate::calls::provider::LocalProvider;
@@ -23,6 +23,7 @@ impl Router {
         // Streams need no place in the node's queue, so the node's limit on the concurrency does not apply to them.
         let slots = if link.is_bridge { usize::MAX } else { concurrency.max(procedure.concurrency as usize) };
         let idempotent = procedure.idempotent;
+        let version = rollout::version_of(&metadata).map(str::to_owned);
         let cache_ms = procedure.cache.as_ref().map_or(0, |cache| cache.ttl_ms.max(cache.negative_ttl_ms));
         let allowed = self.config.cache.max_ttl;
         if Duration::from_millis(cache_ms.into()) > allowed {
@@ -46,6 +47,7 @@ impl Router {
             drop(instances);
             known.set_concurrency(concurrency, slots);
             known.set_idempotent(idempotent);
+            known.set_version(version);
             self.fill_slots(&known, clock::now());
             return Ok(grant.ttl);
         }
@@ -55,6 +57,7 @@ impl Router {
             LocalProvider::new((grant.id, lease), name, Arc::clone(&link), concurrency, bounds, clock::now());
         instance.set_concurrency(concurrency, slots);
         instance.set_idempotent(idempotent);
+        instance.set_version(version);
         instances.by_id.insert(grant.id, Arc::new(instance));
         let before = instances.by_lease.insert((owner.session, lease), grant.id);
         drop(instances);

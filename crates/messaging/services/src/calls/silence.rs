@@ -100,7 +100,8 @@ impl Router {
             };
 
             // Calls that were turned away during the silence may have opened the breaker. This answer closes it.
-            let SilentAttempt { index, stage, sent, pick } = route.silent.swap_remove(found);
+            let SilentAttempt { index, stage, sent, pick, series } = route.silent.swap_remove(found);
+            route.series = series;
             let retry_pick = route.pick.replace(Pick { forced: true, ..pick });
             let procedure = Arc::clone(&route.procedure);
             route.listed = None;
@@ -169,9 +170,10 @@ impl CallEntry {
 
         // The caller sends its argument to one provider at a time.
         let pick = route.pick.filter(|_| self.in_ended && !self.dispatching)?;
+        let series = route.series.clone();
         let index = self.attempt;
         let failed = self.fail(&Reply::failure(0, Status::Unknown, SILENT))?;
-        self.route.as_mut()?.silent.push(SilentAttempt { index, stage: failed.stage, sent: failed.sent, pick });
+        self.route.as_mut()?.silent.push(SilentAttempt { index, stage: failed.stage, sent: failed.sent, pick, series });
         Some(Repeat::Beside(failed.hedge))
     }
 }

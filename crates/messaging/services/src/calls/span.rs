@@ -43,7 +43,7 @@ impl CallSpan {
             name: Arc::clone(&self.name),
             ended: SystemTime::now(),
             took,
-            outcome: (status.as_str(), !matches!(status, Status::Ok | Status::Application | Status::Cancelled)),
+            outcome: (status.as_str(), !matches!(status, Status::Ok | Status::Cancelled)),
             other: provider,
             reached: None,
         });

@@ -9,8 +9,8 @@ use futures::future::Either;
 use sinew_access::Permit;
 use sinew_connection::{CallQueue, clock};
 use sinew_topic::validate_topic;
-use sinew_wire::call::{CallFrame, Flags, MAX_KEY, Reply, Request, Status, Strategy};
-use sinew_wire::{HEADER_LEN, Headers, Limit, MAX_PAYLOAD, MAX_SMALL_HEADERS, PeerId, Refusal};
+use sinew_wire::call::{CallFrame, Flags, Inquiry, MAX_CHUNK, MAX_KEY, Reply, Request, Status, Strategy};
+use sinew_wire::{HEADER_LEN, Headers, Limit, MAX_PAYLOAD, MAX_SMALL_HEADERS, PeerId, Refusal, ServiceInstance};
 use tokio::time::{sleep, timeout};
 
 use crate::calls::link::{CallLink, PeerKind};
@@ -153,6 +153,32 @@ impl UnaryCaller {
         }
     }
 
+    /// Asks an instance to [describe](Inquiry::Describe) itself. The result is JSON. It does not wait for a slot.
+    pub fn describe(
+        &self,
+        instance: &ServiceInstance,
+        timeout: Duration,
+    ) -> impl Future<Output = UnaryReply> + Send + use<> {
+        let headers = instance.version_header();
+        let headers = Headers::decode(&headers).unwrap_or_default();
+        let options = UnaryOptions { headers, timeout, key: instance.provider.public_key(), ..UnaryOptions::default() };
+        let request = Request {
+            flags: Flags::INSTANCE,
+            inquiry: Some(Inquiry::Describe),
+            target: instance.instance,
+            ..self.request(&instance.name, &options, &[], false)
+        };
+        let opened = Self::check(&request).and_then(|()| {
+            self.send(&request, Arc::new(self.slots.try_take(request.name).ok_or_else(|| self.too_many_calls())?))
+        });
+        async move {
+            match opened {
+                Ok(call) => call.finish(MAX_CHUNK).await,
+                Err(refusal) => UnaryReply::refused(refusal),
+            }
+        }
+    }
+
     /// Opens a call for a stream of answers. It does not wait for a slot.
     pub(super) fn open_stream(&self, name: &str, options: &UnaryOptions<'_>, body: &[u8]) -> Result<OpenCall, Refusal> {
         let request = self.request(name, options, body, true);
@@ -178,6 +204,7 @@ impl UnaryCaller {
                 .fold(Flags::default(), |all, (_, flag)| all.with(flag)),
             strategy: options.strategy,
             hides_failures: false,
+            inquiry: None,
             priority: options.priority,
             target: 0,
             caller: self.peer,

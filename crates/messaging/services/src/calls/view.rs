@@ -21,7 +21,7 @@ pub struct CallsView {
 /// A procedure that local clients called recently.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ProcedureView {
-    /// Its name.
+    /// Its name. A space and the version follow in the row of the calls for one version.
     pub name: String,
     /// This node's statistics on each provider.
     pub instances: Vec<InstanceView>,
@@ -53,7 +53,7 @@ impl CallsView {
             .procedures
             .all()
             .into_iter()
-            .map(|procedure| ProcedureView { name: procedure.name.to_string(), instances: procedure.view(now) });
+            .map(|procedure| ProcedureView { name: procedure.key.to_string(), instances: procedure.view(now) });
         let queued = providers.iter().map(|provider| provider.queued).sum();
         Self { open: router.table.open(), queued, procedures: procedures.collect(), providers }
     }

@@ -51,6 +51,8 @@ struct Waiting {
     since: Instant,
     /// Its present provider, and those that it has already tried.
     avoided: Vec<InstanceId>,
+    /// The weight of its present provider. If calls moved to another weight, an idle canary would get more than its share.
+    weight: u16,
 }
 
 /// What the task that moves the calls has to do.
@@ -78,6 +80,7 @@ impl WaitingCalls {
         attempt: Attempt,
         opened: Instant,
         avoided: Vec<InstanceId>,
+        weight: u16,
         now: Instant,
     ) -> (Listed, bool) {
         let key = (opened, attempt.number());
@@ -85,7 +88,7 @@ impl WaitingCalls {
         if state.calls.is_empty() {
             self.changed.notify_one();
         }
-        state.calls.insert(key, Waiting { since: now, avoided });
+        state.calls.insert(key, Waiting { since: now, avoided, weight });
 
         let had_task = std::mem::replace(&mut state.has_task, true);
         (Listed { list: Arc::clone(self), key }, !had_task)
@@ -107,9 +110,11 @@ impl WaitingCalls {
     }
 
     /// Assigns one slot of an offer to the oldest call that can use it, and returns that call.
-    pub(crate) fn assign(&self, offer: Offer, now: Instant) -> Option<Attempt> {
+    pub(crate) fn assign(&self, offer: Offer, weight: u16, now: Instant) -> Option<Attempt> {
         let fits = |call: &Waiting| {
-            now.saturating_duration_since(call.since) >= offer.after && !call.avoided.contains(&offer.from)
+            now.saturating_duration_since(call.since) >= offer.after
+                && call.weight == weight
+                && !call.avoided.contains(&offer.from)
         };
 
         let mut state = self.state.lock();

@@ -8,16 +8,19 @@ use crate::choice::breaker::Permit;
 use crate::choice::failures::Failures;
 use crate::choice::latency::ProcedureLatency;
 use crate::choice::pool::{Pool, permit};
-use crate::choice::ring::Ring;
+use crate::choice::ring::{Ring, hash};
 use crate::choice::rng::Rng;
 use crate::choice::stats::{InstanceStats, List, Position};
-use crate::choice::{BalanceConfig, Candidate, Choice, InstanceId, InstanceView, Outcome, Pick, Urgency};
+use crate::choice::{BalanceConfig, Candidate, Choice, InstanceId, InstanceView, Outcome, Pick, Urgency, weights};
 
 /// How many instances are sampled for [`Strategy::Fastest`], and to replace an outlier.
 const SAMPLE_SIZE: usize = 8;
 
 /// How many instances of a list are searched for a free slot.
 const SEARCH_SIZE: usize = 32;
+
+/// The multiples of this fraction of 2^64, the golden ratio, spread most evenly. So weighted turns are interleaved.
+const TURN_STEP: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// Chooses among the instances of one procedure. See the [module](super).
 #[derive(Debug)]
@@ -36,6 +39,8 @@ pub struct Balancer {
     rounds: usize,
     /// Slot and serial number of the fastest instance found so far.
     quickest: Option<(u32, u64)>,
+    /// The highest weight, if the instances that take calls have different ones.
+    heaviest: Option<u16>,
 }
 
 impl Balancer {
@@ -52,6 +57,7 @@ impl Balancer {
             turn: 0,
             rounds: 0,
             quickest: None,
+            heaviest: None,
         }
     }
 
@@ -79,6 +85,10 @@ impl Balancer {
             }
         }
         self.ring.insert(added.into_iter());
+
+        let active = candidates.iter().filter(|one| one.health != ProviderHealth::Down && one.weight > 0);
+        let weights = active.map(|one| one.weight);
+        self.heaviest = weights.clone().max().filter(|most| weights.min() != Some(*most));
     }
 
     /// Picks the instance for the next call, avoiding those in `exclude` (a short list). Returns `None` if all others
@@ -94,6 +104,7 @@ impl Balancer {
             return self.pool.get(slot).map(|instance| instance.pick(slot, true));
         }
         let chosen = match how.strategy {
+            strategy if self.heaviest.is_some() => self.weighted(strategy, exclude, now),
             Strategy::Fastest => self.fastest(exclude, now),
             Strategy::RoundRobin => self.round_robin(exclude),
             Strategy::Balanced | Strategy::Sticky | Strategy::All => self.balanced(exclude, now),
@@ -136,7 +147,7 @@ impl Balancer {
     /// if all others have just refused such a call. Visits every instance.
     pub fn choose_in_time(&self, call: Urgency, exclude: &[InstanceId], now: Instant) -> Option<Pick> {
         let all = self.choose_all(now).filter_map(|pick| Some((pick, self.pool.get(pick.slot)?)));
-        let open = all.filter(|(pick, one)| !one.is_too_busy_for(call, now) && !exclude.contains(&pick.id));
+        let open = all.filter(|(pick, one)| !one.is_too_busy_for(call, now) && self.is_wanted(pick.slot, exclude));
         let (pick, _) = open.min_by_key(|(pick, one)| {
             let is_failing = one.failures.far_exceed(Failures::NONE);
             (pick.forced, one.health as u8, is_failing, one.rounds(&self.config, now), one.turn)
@@ -199,6 +210,21 @@ impl Balancer {
         self.pool.len()
     }
 
+    /// The number that the [picks](Pick) of an instance share with no other current instance. These numbers are dense.
+    pub(crate) fn slot(&self, id: &InstanceId) -> Option<u32> {
+        self.pool.slot(id)
+    }
+
+    /// Whether this instance has reported that it is down.
+    pub fn is_down(&self, id: &InstanceId) -> bool {
+        self.pool.slot(id).and_then(|slot| self.pool.get(slot)).is_some_and(|one| one.health == ProviderHealth::Down)
+    }
+
+    /// Whether every instance is down or has no weight.
+    pub fn is_resting(&self) -> bool {
+        self.pool.instances().all(|(_, one)| one.health == ProviderHealth::Down || one.candidate.weight == 0)
+    }
+
     /// Whether there are none.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
@@ -224,7 +250,9 @@ impl Balancer {
     pub fn has_only_failing_locals(&self) -> bool {
         // The instances of a node that is being asked again are marked as down.
         let mut usable = self.pool.instances().filter(|(_, one)| one.candidate.health != ProviderHealth::Down);
-        usable.all(|(_, one)| one.candidate.local && one.failures.far_exceed(Failures::NONE))
+        usable.all(|(_, one)| {
+            one.candidate.weight == 0 || (one.candidate.local && one.failures.far_exceed(Failures::NONE))
+        })
     }
 
     /// The smoothed 95th percentile of the latency, for hedging. `None` until there are 20 answers.
@@ -271,6 +299,26 @@ impl Balancer {
             .filter(|(_, other)| failures.far_exceed(other.recent_failures(self.turn, self.pool.len(), now)))
             .min_by_key(|(_, other)| (other.in_flight, other.turn))?;
         Some(slot)
+    }
+
+    /// Draws an instance by weight. Another one of the same weight takes the call if it would answer sooner.
+    fn weighted(&mut self, strategy: Strategy, exclude: &[InstanceId], now: Instant) -> Option<u32> {
+        let takes_turns = strategy == Strategy::RoundRobin;
+        self.rounds = self.rounds.wrapping_add(1);
+        let point = if takes_turns { (self.rounds as u64).wrapping_mul(TURN_STEP) } else { self.rng.next() };
+
+        let by_health = [[List::Local, List::Remote], [List::LocalDegraded, List::RemoteDegraded]];
+        let (instances, (first, weight)) = by_health.into_iter().find_map(|lists| {
+            let instances = weights::listed(&self.pool, lists, exclude);
+            Some((instances.clone(), weights::at(instances, point)?))
+        })?;
+        if takes_turns {
+            return Some(first);
+        }
+
+        let equals = instances.filter(|(slot, other)| *other == weight && *slot != first);
+        let Some((second, _)) = weights::at(equals, self.rng.next()) else { return Some(first) };
+        self.better_of(first, second, now)
     }
 
     fn balanced(&mut self, exclude: &[InstanceId], now: Instant) -> Option<u32> {
@@ -335,6 +383,10 @@ impl Balancer {
             return Some(first);
         }
         let Some(second) = self.draw(list, exclude, Some(first)) else { return Some(first) };
+        self.better_of(first, second, now)
+    }
+
+    fn better_of(&mut self, first: u32, second: u32, now: Instant) -> Option<u32> {
         let (Some(one), Some(two)) = (self.pool.get(first), self.pool.get(second)) else { return Some(first) };
         let typical = self.typical.mean();
         let costs = (one.cost(typical, &self.config, now), two.cost(typical, &self.config, now));
@@ -372,7 +424,7 @@ impl Balancer {
     }
 
     fn is_wanted(&self, slot: u32, exclude: &[InstanceId]) -> bool {
-        self.pool.get(slot).is_some_and(|instance| !exclude.contains(&instance.candidate.id))
+        self.pool.get(slot).is_some_and(|one| one.candidate.weight > 0 && !exclude.contains(&one.candidate.id))
     }
 
     fn round_robin(&mut self, exclude: &[InstanceId]) -> Option<u32> {
@@ -434,13 +486,19 @@ impl Balancer {
     }
 
     fn sticky(&self, key: &[u8], exclude: &[InstanceId], now: Instant) -> Option<Pick> {
-        let permitted = self.ring.find(key, |slot| {
+        let key = hash(key);
+        let permitted = self.find_key(key, |slot| {
             let instance = self.pool.get(slot)?;
             let permit = permit(instance, now)?;
-            (!exclude.contains(&instance.candidate.id)).then(|| instance.pick(slot, permit == Permit::Probe))
+            self.is_wanted(slot, exclude).then(|| instance.pick(slot, permit == Permit::Probe))
         });
 
-        let forced = |slot| self.pool.get(slot)?.force(slot).filter(|pick| !exclude.contains(&pick.id));
-        permitted.or_else(|| self.ring.find(key, forced))
+        let forced = |slot| self.pool.get(slot)?.force(slot).filter(|_| self.is_wanted(slot, exclude));
+        permitted.or_else(|| self.find_key(key, forced))
+    }
+
+    fn find_key(&self, key: u64, takes: impl Fn(u32) -> Option<Pick>) -> Option<Pick> {
+        let Some(heaviest) = self.heaviest else { return self.ring.find(key, takes) };
+        weights::find_key(&self.ring, key, heaviest, |slot| takes(slot).map(|pick| (pick, pick.weight)))
     }
 }

@@ -1,6 +1,7 @@
 use std::time::{Duration, Instant};
 
 use sinew_wire::call::Strategy;
+use sinew_wire::rollout::DEFAULT_WEIGHT;
 use sinew_wire::{PeerId, ProviderHealth};
 
 /// Identifies an instance within the realm.
@@ -24,12 +25,15 @@ pub struct Candidate {
     /// Maximum concurrent calls, or 0 for
     /// [`BalanceConfig::default_concurrency`](crate::choice::BalanceConfig::default_concurrency).
     pub concurrency: u32,
+    /// Its share of the calls, relative to the weights of the others. With 0, only
+    /// [`Balancer::choose_all`](crate::choice::Balancer::choose_all) picks it.
+    pub weight: u16,
 }
 
 impl Candidate {
-    /// A healthy remote instance with the default concurrency.
+    /// A healthy remote instance with the default concurrency and weight.
     pub const fn new(id: InstanceId) -> Self {
-        Self { id, local: false, health: ProviderHealth::Good, concurrency: 0 }
+        Self { id, local: false, health: ProviderHealth::Good, concurrency: 0, weight: DEFAULT_WEIGHT }
     }
 }
 
@@ -60,6 +64,8 @@ pub struct Pick {
     pub id: InstanceId,
     /// Whether this call tests if a failed instance has recovered. Other calls avoid the instance meanwhile.
     pub probe: bool,
+    /// Its weight at that time.
+    pub weight: u16,
     /// Whether it was chosen in spite of its breaker.
     pub(crate) forced: bool,
     pub(crate) slot: u32,

@@ -10,10 +10,12 @@
 //!   can be reached, it still gets the calls that nobody else can take.
 //! - *Outliers*: an instance that fails far more often than another leaves its calls to that one.
 //! - *Slow start*: a new instance begins with a small share of the calls.
+//! - *Weights*: if they differ, they decide each instance's share with every strategy. Latency and load then choose only
+//!   between instances of the same weight.
 //! - [`RetryBudget`] limits retries to a fraction of the calls, so that they cannot multiply an overload.
 //!
-//! A choice allocates nothing, and takes constant time unless all breakers are open or an instance was too busy for the
-//! call. This module does no I/O and reads no clock. The current time and the random seed are passed in.
+//! A choice allocates nothing, and takes constant time unless weights differ, all breakers are open or an instance was
+//! too busy for the call. This module does no I/O and reads no clock. The current time and the random seed are passed in.
 //!
 //! ```
 //! use std::time::{Duration, Instant};
@@ -46,6 +48,7 @@ mod pool;
 mod ring;
 mod rng;
 mod stats;
+mod weights;
 
 pub use balancer::Balancer;
 pub use budget::{RetryBudget, RetryConfig};

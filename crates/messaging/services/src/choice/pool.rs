@@ -156,6 +156,7 @@ const fn wanted(instance: &InstanceStats) -> Position {
     let list = match (instance.breaker.state, instance.health, instance.candidate.local) {
         (_, ProviderHealth::Down, _) | (State::HalfOpen { probing: true, .. }, ..) => return Position::Nowhere,
         (State::Open { until }, ..) => return Position::Waiting(until),
+        _ if instance.candidate.weight == 0 => return Position::Nowhere,
         (State::HalfOpen { .. }, ..) => List::Due,
         (State::Closed, ProviderHealth::Degraded, true) => List::LocalDegraded,
         (State::Closed, ProviderHealth::Degraded, false) => List::RemoteDegraded,

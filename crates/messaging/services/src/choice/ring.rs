@@ -26,9 +26,8 @@ impl Ring {
         self.points.retain(|(_, slot)| stays(*slot));
     }
 
-    /// The instance for a key, among those for which `takes` returns `Some`.
-    pub(crate) fn find<T>(&self, key: &[u8], takes: impl Fn(u32) -> Option<T>) -> Option<T> {
-        let key = hash(key);
+    /// The instance for a key's [`hash`], among those for which `takes` returns `Some`.
+    pub(crate) fn find<T>(&self, key: u64, takes: impl Fn(u32) -> Option<T>) -> Option<T> {
         let points = (0..PROBES).map(|n| mix(key.wrapping_add(mix(n))));
         let near = points.filter_map(|point| {
             let (at, slot) = self.after(point)?;

@@ -34,7 +34,7 @@ pub(crate) enum Position {
     Listed(List, usize),
     /// Its breaker is open until this time.
     Waiting(Instant),
-    /// It is down, or a probe is in flight.
+    /// It is down or has no weight, or a probe is in flight.
     Nowhere,
 }
 
@@ -284,7 +284,7 @@ impl InstanceStats {
     }
 
     pub(crate) const fn pick(&self, slot: u32, probe: bool) -> Pick {
-        Pick { id: self.candidate.id, probe, forced: false, slot, serial: self.serial }
+        Pick { id: self.candidate.id, probe, weight: self.candidate.weight, forced: false, slot, serial: self.serial }
     }
 
     pub(crate) fn view(&self, now: Instant) -> InstanceView {

@@ -13,7 +13,7 @@ use sinew_search::Shortlist;
 use sinew_topic::Pattern;
 use sinew_wire::find::check_question;
 use sinew_wire::view::check_login;
-use sinew_wire::{DecodeError, PeerId, Procedure, ProviderHealth, ServiceInstance, codec};
+use sinew_wire::{DecodeError, PeerId, Procedure, ProviderHealth, ServiceInstance, codec, rollout};
 
 use crate::find::departures::Departure;
 use crate::find::listing::{Extra, RemoteInstance, Version};
@@ -164,6 +164,8 @@ impl Detail {
             region: Arc::clone(region),
             procedure: Arc::new(procedure),
             health,
+            release: rollout::version_of(&metadata).map(Arc::from),
+            weight: rollout::weight_of(&metadata),
         });
         let (name, region) = (name.to_owned(), region.as_ref().to_owned());
         RemoteInstance {

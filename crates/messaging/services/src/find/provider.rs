@@ -41,6 +41,17 @@ pub struct Provider {
     pub procedure: Arc<Procedure>,
     /// The health that it had reported when this was fetched.
     pub health: ProviderHealth,
+    /// Its metadata `version`.
+    pub release: Option<Arc<str>>,
+    /// Its share of the calls, relative to the weights of the others.
+    pub weight: u16,
+}
+
+impl Provider {
+    /// Whether it gets calls that do not name it.
+    pub fn takes_calls(&self) -> bool {
+        self.health != ProviderHealth::Down && self.weight > 0
+    }
 }
 
 /// Why no provider was found.

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use sinew_connection::clock;
 use sinew_membership::knowledge::Standing;
-use sinew_wire::{PeerId, ProviderHealth};
+use sinew_wire::{PeerId, rollout};
 use tokio::sync::watch;
 use tokio::time::{self, sleep_until};
 
@@ -129,7 +129,7 @@ impl DiscoveryState {
     /// The nodes to ask for an ordinary call: those whose listings need a refresh, and others until there are enough.
     fn sample(&self, table: &mut Table, since: Instant) -> Vec<PeerId> {
         let is_useful = |row: &&Row| match row.listing(since, self.config.cache_ttl) {
-            Some(listing) => listing.providers().any(|provider| provider.health != ProviderHealth::Down),
+            Some(listing) => listing.providers().any(Provider::takes_calls),
             None => row.failure.is_none() && (row.asked.is_some() || row.listing.is_some()),
         };
         let room = self.config.nodes_asked.saturating_sub(table.rows.values().filter(is_useful).count());
@@ -208,6 +208,8 @@ impl DiscoveryState {
             region: Arc::clone(&self.region),
             procedure,
             health: instance.health,
+            release: rollout::version_of(&instance.metadata).map(Arc::from),
+            weight: rollout::weight_of(&instance.metadata),
         })
     }
 

@@ -1,6 +1,7 @@
 //! The counters of one node.
 
 mod histogram;
+mod procedures;
 mod process;
 mod queues;
 mod readings;
@@ -19,6 +20,7 @@ use sinew_wire::call::Status;
 use sinew_wire::{Limit, PeerId};
 
 pub use self::histogram::Histogram;
+pub use self::procedures::{CallSeries, ProcedureMetrics};
 pub use self::process::resident_bytes;
 pub use self::queues::{Fill, Queues};
 pub use self::readings::{Reading, Readings};
@@ -102,6 +104,8 @@ pub struct Handles {
     pub pool_dials_failed: Counter,
     /// Duration of the calls that this node's clients make.
     pub call_seconds: Histogram,
+    /// The same calls, by procedure and version.
+    pub procedures: ProcedureMetrics,
     /// Routing events for the live view.
     pub events: Events,
     /// Spans for the trace exporter.
@@ -134,7 +138,10 @@ impl Metrics {
     pub fn new(registry: &mut Registry) -> Self {
         let registry = registry.sub_registry_with_prefix(PREFIX);
         process::register(registry);
+        let procedures = ProcedureMetrics::default();
+        registry.register_collector(Box::new(procedures.clone()));
         let handles = Handles {
+            procedures,
             published: register(registry, "published", "Messages accepted from publishers"),
             delivered: register(registry, "delivered", "Messages written to subscribers, one for each subscription"),
             forwarded: register(registry, "forwarded", "Messages written to other nodes, one for each node"),

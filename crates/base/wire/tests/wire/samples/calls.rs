@@ -38,6 +38,7 @@ fn requests() -> Vec<Sample> {
         flags: Flags::default(),
         strategy: Strategy::Balanced,
         hides_failures: false,
+        inquiry: None,
         priority: 128,
         target: 0,
         caller: PeerId::from_public_key([0; 32]),
@@ -119,7 +120,14 @@ fn held(lease: u32, slots: u32) -> Sample {
 }
 
 fn gathered_item() -> Sample {
-    let item = GatheredItem { node: key(1), provider: key(2), status: Status::Application, code: 404, body: b"why" };
+    let item = GatheredItem {
+        node: key(1),
+        provider: key(2),
+        instance: None,
+        status: Status::Application,
+        code: 404,
+        body: b"why",
+    };
     let mut bytes = BytesMut::new();
     item.encode(&mut bytes);
 

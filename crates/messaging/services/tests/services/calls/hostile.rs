@@ -87,6 +87,7 @@ impl Hostile {
                 flags,
                 strategy: sent.strategy,
                 hides_failures: false,
+                inquiry: None,
                 window: sent.amount,
                 deadline_ms: sent.amount % 3 * 1_000,
                 answers: sent.small as u16,

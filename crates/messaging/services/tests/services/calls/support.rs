@@ -139,6 +139,8 @@ impl Directory for NodeDirectory {
             region: "".into(),
             procedure,
             health: ProviderHealth::Good,
+            release: sinew_wire::rollout::version_of(&spec.metadata).map(Into::into),
+            weight: sinew_wire::rollout::weight_of(&spec.metadata),
         };
         leases.rows.push(Row { session: owner.session, lease: spec.lease, name: spec.name, provider });
         leases.changed();
@@ -521,6 +523,7 @@ pub(crate) fn request(call: u64, name: &str) -> Request<'_> {
         flags: Flags::default(),
         strategy: Strategy::Balanced,
         hides_failures: false,
+        inquiry: None,
         priority: 0,
         target: 0,
         caller: PeerId::from_public_key([0; 32]),

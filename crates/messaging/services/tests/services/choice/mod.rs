@@ -3,3 +3,4 @@
 mod failing;
 mod model;
 mod spread;
+mod weights;
