@@ -71,9 +71,11 @@ def test_a_changed_weight_reaches_other_nodes_and_outlasts_a_reconnect(nodes: No
         wait_until(lambda: near.sinew("call", "orders", check=False).stdout == b"two\n", "the new version answers")
         assert near.sinew("call", "orders", "--count=10").stdout == b"two\n" * 10
 
+        address = far.url("tls")
         far.stop()
-        wait_until(lambda: instances(near).get("2", green)["node"] != green["node"], "the provider has moved")
-        assert instances(near)["2"]["weight"] == 7
+        far.start("--listen", address)
+        wait_until(lambda: "2" in instances(far), "the provider has reconnected")
+        assert instances(far)["2"]["weight"] == 7
 
 
 def test_a_weight_needs_manage_and_a_description_needs_call(nodes: Nodes) -> None:
