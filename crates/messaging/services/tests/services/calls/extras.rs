@@ -438,7 +438,7 @@ async fn answers_come_as_far_as_there_is_credit_and_until_the_deadline() {
     world.ask(caller, gather(1, 0, 100));
     for provider in &providers {
         let call = world.next(*provider).await.request().call;
-        let reply = Reply { health: ProviderHealth::Good, body: &[7; 132], ..Reply::failure(call, Status::Ok, "") };
+        let reply = Reply { health: ProviderHealth::Good, body: &[7; 124], ..Reply::failure(call, Status::Ok, "") };
         world.send(*provider, &CallFrame::Reply(reply));
     }
     let mut got = world.got(caller).await;
