@@ -131,7 +131,7 @@ export class Client extends Resource {
   call(name: string, argument: unknown, options: CallOptions & { readonly raw: true }): Promise<Body>;
   call<T = unknown>(name: string, argument?: unknown, options?: CallOptions): Promise<T>;
   async call(name: string, argument?: unknown, options: CallOptions & { raw?: boolean } = {}): Promise<unknown> {
-    const { body, headers } = await this.#caller.perform(specify(this.connection, name, argument, options, 0));
+    const { body, headers } = await this.#caller.begin(specify(this.connection, name, argument, options, 0));
     return resultOf(new Body(body, headers), options.raw);
   }
 
@@ -152,7 +152,7 @@ export class Client extends Resource {
   upload<T = unknown>(name: string, items: Items, options?: CallOptions): Promise<T>;
   async upload(name: string, items: Items, options: CallOptions & { raw?: boolean } = {}): Promise<unknown> {
     const spec = specify(this.connection, name, undefined, options, ITEMS_IN);
-    const { body, headers } = await this.#caller.perform(spec, new Input(items, this.connection));
+    const { body, headers } = await this.#caller.begin(spec, new Input(items, this.connection));
     return resultOf(new Body(body, headers), options.raw);
   }
 

@@ -129,20 +129,20 @@ export class AppError extends SinewError {
   }
 }
 
-const receivedErrors = new WeakSet<AppError>();
+const receivedErrors = new WeakMap<AppError, string>();
 
 /** @internal */
-export function received(error: AppError): AppError {
-  receivedErrors.add(error);
+export function received(error: AppError, procedure: string): AppError {
+  receivedErrors.set(error, procedure);
   return error;
 }
 
 /**
- * Whether a call has failed with this error, as opposed to one that the program has made.
+ * The procedure that has failed with this error, unless the program has made the error itself.
  * @internal
  */
-export function isReceived(error: AppError): boolean {
-  return receivedErrors.has(error);
+export function sourceOf(error: AppError): string | undefined {
+  return receivedErrors.get(error);
 }
 
 /** @internal */

@@ -41,7 +41,7 @@ export class Answers<T = Body> extends Feed<T> {
         if (pipe.isOpen) this.wake();
       };
     };
-    caller.perform({ ...spec, signal: this.#stop.signal }, input, onOpen).then(
+    caller.begin({ ...spec, signal: this.#stop.signal }, input, onOpen).then(
       ({ body, headers }) => {
         // A handler that returns a plain result has answered with one item.
         this.#last = asItem(detached(body), new Body(body, headers).mark);
@@ -83,7 +83,11 @@ export function toBody({ bytes, mark }: Item): Body {
 /** @internal */
 export function toAnswer(procedure: string, { bytes, mark }: Item): Answer {
   const outcome = readGathered(bytes);
-  const source = { node: peerId(outcome.node), provider: peerId(outcome.provider) };
+  const source = {
+    node: peerId(outcome.node),
+    provider: peerId(outcome.provider),
+    instance: outcome.instance?.toString(),
+  };
   return outcome.status === Status.ok
     ? { ...source, result: new Body(outcome.body, EMPTY, mark) }
     : { ...source, error: failure(procedure, outcome) };

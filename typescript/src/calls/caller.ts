@@ -14,6 +14,7 @@ import {
   type ReplyFrame,
   Status,
 } from '../wire/calls.js';
+import { RELEASE_020 } from '../wire/control.js';
 import { CALL } from '../wire/frames.js';
 import type { Input } from './input.js';
 import { Lanes } from './lanes.js';
@@ -36,6 +37,9 @@ export class Caller implements Part {
 
   /** A provider replaces it with a function that also reads requests. */
   readFrame = readCallerFrame;
+
+  /** Starts a call of the application. `wrapCalls` replaces it. */
+  begin: Caller['perform'] = (spec, input, onOpen) => this.perform(spec, input, onOpen);
 
   /** The node's limit for calls without a stream. The node has a separate limit for streams. */
   allowed = Infinity;
@@ -102,7 +106,7 @@ export class Caller implements Part {
         if (end.type === 'failed') throw end.error;
         if (end.type === 'Reply' && end.status === Status.ok) return end;
 
-        const error = end.type === 'Reply' ? failure(procedure, end, end.retryAfterMs) : this.#lost(end);
+        const error = end.type === 'Reply' ? failure(procedure, end, end.retryAfterMs, spec.version) : this.#lost(end);
         if (call.hasAnswered || input?.isRepeatable === false) throw error;
 
         const refusal = end.type === 'Reply' ? refusalOf(end) : undefined;
@@ -158,6 +162,11 @@ export class Caller implements Part {
 
         const link = hasSlot ? connection.usableLink() : undefined;
         if (!link) return false;
+
+        // An older node would ignore the version.
+        if (spec.version !== undefined && !((connection.welcome?.features ?? 0n) & RELEASE_020)) {
+          throw new SinewError('unavailable', 'a call for a version needs a node of release 0.2.0');
+        }
 
         const slots = isStream ? 0 : ++this.#slots;
         const share = isEndless

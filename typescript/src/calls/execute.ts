@@ -2,8 +2,10 @@
 
 import type { Connection } from '../core/connection.js';
 import type { Packed } from '../encode.js';
-import { AppError, isReceived, messageOf, SinewError } from '../errors.js';
+import { AppError, messageOf, SinewError, sourceOf } from '../errors.js';
+import { around, HandlerHooks } from '../hooks.js';
 import { encodeHeaders, pack } from '../payload.js';
+import { handling, SERVER } from '../trace.js';
 import { concat, EMPTY } from '../wire/bytes.js';
 import { HIDES_FAILURES, ITEMS_IN, ITEMS_OUT } from '../wire/calls.js';
 import { MAX_CALL_HEADER_BYTES, MAX_CHUNK, Status } from '../wire/calls.js';
@@ -14,6 +16,9 @@ import type { Handler, Items } from './types.js';
 
 /** The application error for any other exception of a handler. */
 const RAISED = 1;
+
+/** Shorter headers, such as a mark alone, have no `traceparent` and need not be parsed. */
+const MIN_TRACE_BYTES = 69;
 
 /** It never fails. */
 export async function execute(connection: Connection, name: string, handler: Handler, call: Incoming): Promise<void> {
@@ -32,9 +37,9 @@ export async function execute(connection: Connection, name: string, handler: Han
   let code = 0;
   let body = EMPTY;
   let headers = EMPTY;
-  call.hasBegun = call.isRunning = true;
-  try {
-    let result: unknown = await handler(new Request(call, argument));
+  const request = new Request(call, argument);
+  const answer = async (): Promise<void> => {
+    let result: unknown = await handler(request);
     if (isStream(result)) {
       await sendItems(call, name, result, connection);
     } else {
@@ -44,8 +49,15 @@ export async function execute(connection: Connection, name: string, handler: Han
       headers = encodeHeaders(given, mark, MAX_CALL_HEADER_BYTES);
       body = bytes;
     }
+  };
+
+  call.hasBegun = call.isRunning = true;
+  try {
+    const source = call.request.headers.length < MIN_TRACE_BYTES ? undefined : request;
+    await handling(source, name, SERVER, () => around(connection.use(HandlerHooks).all, name, request, answer));
   } catch (cause) {
     status = Status.application;
+    headers = EMPTY;
     ({ appCode: code, body } = errorFor(connection, name, call, cause));
   }
   call.isRunning = false;
@@ -60,19 +72,23 @@ function errorFor(connection: Connection, name: string, call: Incoming, cause: u
   // A node of 0.1.7 does not say so, but only a realm with an access list has logins.
   const hides = call.request.strategy & HIDES_FAILURES || call.request.key.length > 0;
 
-  // The provider of a nested call may have shown this one more than this one's caller may see.
-  if (cause instanceof AppError && !(hides && cause.appCode === RAISED && isReceived(cause))) return cause;
+  const own = cause instanceof AppError ? cause : undefined;
+  const nested = own && sourceOf(own);
+  if (own && !nested) return own;
 
+  // The provider of a nested call may have shown this one more than this one's caller may see.
+  const isHidden = hides && (!own || own.appCode === RAISED);
   const reference = `reference ${Math.random().toString(16).slice(2, 10)}`;
 
   // After the end of a call, its handler fails as a matter of course.
   if (!call.error) {
-    const text = `the handler of ${name} has failed${hides ? ` (${reference})` : ''}: ${messageOf(cause)}`;
+    const what = nested ? `passed on an error of ${nested}` : 'failed';
+    const text = `the handler of ${name} has ${what}${isHidden ? ` (${reference})` : ''}: ${messageOf(cause)}`;
     connection.warn(new SinewError('application', text, { cause }));
   }
 
-  const text = hides ? `the provider has failed; its log has the details under the ${reference}` : describe(cause);
-  return new AppError(RAISED, text);
+  if (isHidden) return new AppError(RAISED, `the provider has failed; its log has the details under the ${reference}`);
+  return own ?? new AppError(RAISED, describe(cause));
 }
 
 function receiveArgument(call: Incoming): Promise<void> {

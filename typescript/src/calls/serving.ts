@@ -1,20 +1,30 @@
 import { checkChoice, checkNumber, checkOptions, checkText } from '../check.js';
 import { type Client, connectionOf } from '../client.js';
 import type { Connection, Part } from '../core/connection.js';
+import { nothing } from '../core/abort.js';
 import type { Link } from '../core/link.js';
-import { invalid, type SinewError } from '../errors.js';
-import { Announcement, Leases, SERVICE_OPTIONS } from '../services/lease.js';
-import { EMPTY, type Id } from '../wire/bytes.js';
-import { ACCEPTED, readCallFrame, type RequestFrame, Status, writeHeld } from '../wire/calls.js';
+import { invalid, messageOf, type SinewError } from '../errors.js';
+import { encode } from '../payload.js';
+import { builtIn } from '../platform.js';
+import { Announcement, asRecord, Leases, SERVICE_OPTIONS } from '../services/lease.js';
+import { EMPTY, type Id, textAt } from '../wire/bytes.js';
+import { ACCEPTED, DESCRIBE, INQUIRY, MAX_VERSION, readCallFrame, type RequestFrame } from '../wire/calls.js';
+import { SET_WEIGHT, Status, writeHeld } from '../wire/calls.js';
 import { type ControlOf, HEALTHS, RELEASE_020 } from '../wire/control.js';
 import { Caller } from './caller.js';
 import { execute } from './execute.js';
 import { type Host, Incoming } from './incoming.js';
+import { checkSchema } from './schema.js';
 import { Shares } from './shares.js';
 import { Stopping } from './stopping.js';
 import type { Cache, Handler, Health, ServeOptions } from './types.js';
 
 const MAX_VARY = 8;
+
+/** The key of the metadata that holds a provider's weight. */
+const WEIGHT = '$weight';
+const DEFAULT_WEIGHT = 100;
+const MAX_WEIGHT = 10_000;
 
 /** The entry of `vary` that marks results as the same for all logins. */
 const SHARED = '$shared';
@@ -34,7 +44,16 @@ export async function serve(
   options: ServeOptions = {},
 ): Promise<Serving> {
   const provider = connectionOf(client).use(Provider);
-  checkOptions(options, [...SERVICE_OPTIONS, 'concurrency', 'idempotent', 'cache', 'endless']);
+  checkOptions(options, [
+    ...SERVICE_OPTIONS,
+    'concurrency',
+    'idempotent',
+    'cache',
+    'endless',
+    'version',
+    'weight',
+    'schema',
+  ]);
   return new Serving(provider, name, handler, options).open(options.signal);
 }
 
@@ -42,7 +61,8 @@ export async function serve(
 export class Serving extends Announcement {
   readonly #provider: Provider;
   readonly #handler: Handler;
-  readonly #serve: ControlOf<'Serve'>;
+  readonly #serve: Omit<ControlOf<'Serve'>, 'metadata'>;
+  readonly #schema: unknown;
   readonly #allowsEndless: boolean;
   readonly #host: { -readonly [K in keyof Host]: Host[K] };
   readonly #open = new Set<Incoming>();
@@ -54,11 +74,12 @@ export class Serving extends Announcement {
 
   /** @internal */
   constructor(provider: Provider, name: string, handler: Handler, options: ServeOptions) {
-    super(provider.leases, name, options);
+    super(provider.leases, name, { ...options, metadata: rolloutMetadata(options) });
     if (typeof handler !== 'function') throw invalid('the handler is no function');
 
     this.#provider = provider;
     this.#handler = handler;
+    this.#schema = options.schema && checkSchema(options.schema);
     this.#allowsEndless = options.endless ?? false;
     this.#serve = {
       ...this.offer,
@@ -102,6 +123,11 @@ export class Serving extends Announcement {
 
   /** @internal Starts, queues or refuses a call. */
   admit(request: RequestFrame, link: Link): void {
+    if (request.strategy & INQUIRY) {
+      this.#answerInquiry(new Incoming(this.connection, link, request, { ...this.#host, ended: nothing }));
+      return;
+    }
+
     const { concurrency } = this.#serve;
     const call = new Incoming(this.connection, link, request, this.#host);
     this.#provider.open.set(call.call, call);
@@ -123,13 +149,51 @@ export class Serving extends Announcement {
   protected override message(): ControlOf<'Serve'> {
     // The cache of a node of 0.1.7 ignores logins and marks.
     const features = this.connection.welcome?.features ?? 0n;
-    return features & RELEASE_020 ? this.#serve : { ...this.#serve, cache: undefined };
+    return { ...this.#serve, metadata: this.offer.metadata, ...(!(features & RELEASE_020) && { cache: undefined }) };
   }
 
   /** @internal */
   protected override async drain(until: number): Promise<void> {
     await this.connection.linger(() => this.#open.size === 0, until);
     for (const call of this.#open) call.withdraw();
+  }
+
+  #answerInquiry(call: Incoming): void {
+    const inquiry = call.request.strategy & INQUIRY;
+    if (inquiry === DESCRIBE) {
+      const host = (builtIn('node:os') as { hostname(): string } | undefined)?.hostname();
+      call.reply(Status.ok, 0, encode({ host, health: HEALTHS[this.#host.health], schema: this.#schema }));
+    } else if (inquiry === SET_WEIGHT) {
+      this.#setWeight(textAt(call.request.body)).then(
+        () => {
+          call.reply(Status.ok, 0, EMPTY);
+        },
+        (error: unknown) => {
+          call.refuse({ type: 'Unavailable', text: messageOf(error) });
+        },
+      );
+    } else {
+      call.refuse({ type: 'Unavailable', text: 'the provider does not know this inquiry' });
+    }
+  }
+
+  /** An operator names a client, so this changes all its procedures with this name and version. */
+  async #setWeight(text: string): Promise<void> {
+    const weight = /^\d+$/.test(text) ? Number(text) : NaN;
+    const { version } = this.#metadata;
+    const namesakes = [...this.#provider.leases.all.values()].filter(
+      (lease): lease is Serving =>
+        lease instanceof Serving && lease.name === this.name && lease.#metadata.version === version && !lease.isOver,
+    );
+    await Promise.all(namesakes.map((serving) => serving.#weigh(weight)));
+  }
+
+  async #weigh(weight: number): Promise<void> {
+    await super.update(rolloutMetadata({ metadata: this.#metadata, weight }));
+  }
+
+  get #metadata(): Record<string, string> {
+    return Object.fromEntries(this.offer.metadata);
   }
 
   #start(call: Incoming): void {
@@ -215,6 +279,16 @@ export class Provider implements Part {
 }
 
 const NO_HOST: Host = { load: 0, health: 0, ended: () => undefined };
+
+/** The metadata with the version and the weight. */
+function rolloutMetadata({ metadata, version, weight }: ServeOptions): Record<string, string> {
+  const all = new Map(Object.entries(asRecord(metadata) ?? {}));
+  if (version !== undefined) all.set('version', checkText('version', version, MAX_VERSION));
+
+  if (weight === DEFAULT_WEIGHT) all.delete(WEIGHT);
+  else if (weight !== undefined) all.set(WEIGHT, String(checkNumber('weight', weight, 0, MAX_WEIGHT)));
+  return Object.fromEntries(all);
+}
 
 function checkCache({ ttl, errorTtl = 0, maxBytes = 1 << 20, vary = [], shared }: Cache): ControlOf<'Serve'>['cache'] {
   if (shared) vary = [...vary, SHARED];

@@ -1,19 +1,22 @@
 // Turns the arguments of a call into what its request needs, and its reply into an error.
 
-import { checkChoice, checkNumber, checkTopic } from '../check.js';
+import { checkChoice, checkNumber, checkText, checkTopic } from '../check.js';
 import { now } from '../core/alarms.js';
 import type { Connection } from '../core/connection.js';
 import { AppError, type ErrorCode, type Executed, invalid, received, refused, SinewError } from '../errors.js';
-import { checkSize, encode, encodeHeaders, pack, toRecord } from '../payload.js';
+import { checkSize, encode, encodeHeaders, type HeadersInit, pack, toRecord } from '../payload.js';
+import { traced } from '../trace.js';
 import { EMPTY, type Id, Reader, textAt } from '../wire/bytes.js';
 import { DECLINED, ENDLESS, FRESH, HEDGE, IDEMPOTENT, INSTANCE, ITEMS_IN, ITEMS_OUT } from '../wire/calls.js';
-import { MAX_CALL_HEADER_BYTES, type Outcome, Status, STRATEGIES } from '../wire/calls.js';
+import { MAX_CALL_HEADER_BYTES, MAX_VERSION, type Outcome, Status, STRATEGIES } from '../wire/calls.js';
 import { type Refusal, refusal } from '../wire/control.js';
 import { keyOf } from '../wire/peer.js';
 import type { CallOptions } from './types.js';
 
 const STICKY = 3;
 const ALL = 4;
+
+const VERSION_HEADER = 'Sinew-Version';
 
 /** Everything that is needed to send a call, or to send it again. */
 export interface Spec {
@@ -27,11 +30,16 @@ export interface Spec {
   readonly window: number | undefined;
   readonly key: Uint8Array;
   readonly headers: Uint8Array;
+  readonly version: string | undefined;
   readonly body: Uint8Array;
   readonly until: number;
   readonly isEndless: boolean;
   readonly isPatient: boolean;
   readonly signal: AbortSignal | undefined;
+
+  /** With these, the headers can be made again after a hook has changed them. */
+  readonly options: CallOptions;
+  readonly mark: number;
 }
 
 /**
@@ -55,13 +63,8 @@ export function specify(
   const hasOwnTimeout = !parent || options.timeout !== undefined || parent.timeLeft === Infinity;
   const timeout = hasOwnTimeout ? checkNumber('timeout', options.timeout ?? config.callTimeout, 1) : Infinity;
 
-  let headers = toRecord(options.headers);
-  if (parent && headers?.traceparent === undefined) {
-    const { traceparent, tracestate } = parent.headers;
-    headers = { ...(traceparent && { traceparent }), ...(tracestate && { tracestate }), ...headers };
-  }
-
   const [body, mark] = streams & ITEMS_IN ? [EMPTY, 0] : pack(argument);
+  const { headers, version } = headersOf(options, options.headers, mark);
   const spec = {
     procedure,
     name: checkTopic(procedure),
@@ -77,16 +80,35 @@ export function specify(
     answers: isEndless ? ENDLESS : checkNumber('answers', answers ?? 0, 0, ENDLESS - 1),
     window: window === undefined ? undefined : checkNumber('window', window, 4 << 10, 1 << 20),
     key: instance ? keyOf(instance.provider) : encode(key),
-    headers: encodeHeaders(headers, mark, MAX_CALL_HEADER_BYTES),
+    headers,
+    version,
     body,
     until: now() + Math.min(timeout, parent?.timeLeft ?? Infinity),
     isEndless,
     isPatient: options.patient === true,
     signal: options.signal ?? parent?.signal,
+    options,
+    mark,
   };
   checkSize('the key', spec.key.length, 256);
   checkSize('the argument', spec.body.length, config.maxCallBytes);
   return spec;
+}
+
+/** Adds the trace and the version to the given headers. */
+export function headersOf(
+  { parent, version }: CallOptions,
+  given: HeadersInit | undefined,
+  mark: number,
+): Pick<Spec, 'headers' | 'version'> {
+  let headers = toRecord(traced(given, parent));
+  if (version !== undefined) headers = { ...headers, [VERSION_HEADER]: checkText('version', version, MAX_VERSION) };
+
+  const wanted = headers?.[VERSION_HEADER];
+  return {
+    headers: encodeHeaders(headers, mark, MAX_CALL_HEADER_BYTES),
+    version: wanted === undefined ? undefined : textAt(encode(wanted)),
+  };
 }
 
 export function refusalOf({ status, body }: Outcome): Refusal | undefined {
@@ -99,7 +121,7 @@ export function refusalOf({ status, body }: Outcome): Refusal | undefined {
 }
 
 /** The error for a call that has not succeeded. */
-export function failure(procedure: string, outcome: Outcome, retryAfter = 0): SinewError {
+export function failure(procedure: string, outcome: Outcome, retryAfter = 0, version?: string): SinewError {
   const { status, code, body } = outcome;
   const reason = textAt(body.subarray(0, 1024));
   const error = (kind: ErrorCode, text: string, executed: Executed = 'no'): SinewError => {
@@ -111,9 +133,9 @@ export function failure(procedure: string, outcome: Outcome, retryAfter = 0): Si
 
   switch (status) {
     case Status.application:
-      return received(new AppError(code, body));
+      return received(new AppError(code, body), procedure);
     case Status.noProvider:
-      return error('no-provider', `nobody provides it${missing}`);
+      return error('no-provider', `nobody provides it${version ? ` in version ${version}` : ''}${missing}`);
     case Status.noPeers:
       return error('no-provider', `the node knows no provider, and has no peers that it could ask${missing}`);
     case Status.notSent:

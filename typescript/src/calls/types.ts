@@ -41,6 +41,9 @@ export interface CallOptions extends Timed {
   /** Calls only this result of `lookup`. */
   readonly instance?: Instance | undefined;
 
+  /** Calls only providers of this version, or fails. */
+  readonly version?: string | undefined;
+
   /** The request that this call is made for. The call inherits its deadline, its trace context and its signal. */
   readonly parent?: Request | undefined;
 }
@@ -58,6 +61,9 @@ export type Answer = {
 
   /** The id of the providing client. */
   readonly provider: string;
+
+  /** Tells apart the clients that share the id `provider`, as in a result of `lookup`. A node of 0.1.7 gives none. */
+  readonly instance?: string | undefined;
 } & (
   { readonly result: Body; readonly error?: undefined } | { readonly result?: undefined; readonly error: SinewError }
 );
@@ -84,8 +90,29 @@ export interface Cache {
   readonly shared?: boolean | undefined;
 }
 
+/** What a procedure takes and returns, as JSON Schemas of 2020-12 with at most 60 KiB in total. No value is checked. */
+export interface Schema {
+  readonly argument?: object | undefined;
+  readonly result?: object | undefined;
+
+  /** An item that the caller streams. */
+  readonly inputItem?: object | undefined;
+
+  /** An item that the handler streams. */
+  readonly outputItem?: object | undefined;
+}
+
 /** The options of `serve`. */
 export interface ServeOptions extends ServiceOptions {
+  /** The metadata `version`, which callers can ask for and the metrics show. */
+  readonly version?: string | undefined;
+
+  /** Its share of the calls, relative to the other providers: from 0 to 10,000. Default: 100. */
+  readonly weight?: number | undefined;
+
+  /** What `sinew svc get`, the console and the OpenAPI document show. */
+  readonly schema?: Schema | undefined;
+
   /** How many calls run at once, from 1 to 1,024. Default: 64. */
   readonly concurrency?: number | undefined;
 

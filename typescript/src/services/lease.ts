@@ -18,6 +18,9 @@ export const SERVICE_OPTIONS = ['about', 'metadata', 'ttl', 'signal'] as const;
 const PAGE_TTL = 300_000;
 const MIN_RETRY = 1000;
 
+/** The longest pause before a service that has lost its permission asks again. */
+const MAX_DENIED_RETRY = 5000;
+
 /**
  * A service that is announced. The client renews it, and announces it again after each reconnect. What `announce` has
  * returned belongs to one user, and ends with the error `'denied'` when the client logs in as another.
@@ -53,6 +56,9 @@ export class Announcement extends Resource {
 
   /** Whether the node has yet to answer an announcement or a renewal. An update waits for that answer. */
   #isAsking = false;
+
+  /** Whether the access list has refused it since its last grant. */
+  #isDenied = false;
 
   /** @internal */
   constructor(owner: Leases, name: string, options: AnnounceOptions) {
@@ -109,7 +115,9 @@ export class Announcement extends Resource {
   /**
    * Waits until it is closed.
    *
-   * @throws SinewError if the node has ended it, as after a change of the access list, or another user has logged in.
+   * A service that loses its permission stays open, and returns when it has the permission again.
+   *
+   * @throws SinewError if the node has ended it for good, or another user has logged in.
    */
   async waitClosed(): Promise<void> {
     await this.connection.changed.wait(() => this.#phase === 'ended');
@@ -180,6 +188,7 @@ export class Announcement extends Resource {
     if (this.#phase === 'withdrawing') return;
     this.#phase = 'active';
     this.#ttl = ttl;
+    this.#isDenied = false;
     this.#isAsking = false;
     this.#updates.accepted = this.#updates.sent;
 
@@ -210,6 +219,17 @@ export class Announcement extends Resource {
       const delay = hasExpired && this.#phase === 'active' ? 0 : Math.max(this.#ttl / 3, MIN_RETRY);
       this.#phase = 'resuming';
       this.#after(delay, () => {
+        this.request(link);
+      });
+    } else if (wasGranted && refusal?.type === 'Denied') {
+      // The operator may undo the change.
+      if (!this.#isDenied) {
+        const text = `${this.name} is withdrawn until it has its permission again: ${refused(refusal).message}`;
+        this.connection.warn(new SinewError('denied', text));
+      }
+      this.#isDenied = true;
+      this.#phase = 'resuming';
+      this.#after(Math.min(Math.max(this.#ttl / 3, MIN_RETRY), MAX_DENIED_RETRY), () => {
         this.request(link);
       });
     } else if (refusal?.type !== 'Draining') {
@@ -326,8 +346,8 @@ export class Leases implements Part {
   }
 }
 
-/** JavaScript programs may pass a `Map`, and spreading it would lose its entries. */
-function asRecord(metadata: ServiceOptions['metadata']): ServiceOptions['metadata'] {
+/** @internal JavaScript programs may pass a `Map`, and spreading it would lose its entries. */
+export function asRecord(metadata: ServiceOptions['metadata']): ServiceOptions['metadata'] {
   return metadata instanceof Map ? Object.fromEntries(metadata as Map<string, string>) : metadata;
 }
 

@@ -6,6 +6,7 @@ import type { Welcome } from '../core/dial.js';
 import { cancelled, type Executed, hasCode, invalid, SinewError } from '../errors.js';
 import { checkSize, encode, encodeEntry, toRecord } from '../payload.js';
 import { checkEntry } from '../topics/publisher.js';
+import { traced } from '../trace.js';
 import { textAt, Writer } from '../wire/bytes.js';
 import { type Entry, entrySize, writeEntry } from '../wire/runs.js';
 import type { Operation, Part, Response } from '../wire/streams.js';
@@ -91,7 +92,7 @@ function conditionsOf(topic: string, options: DurableOptions): Part['put'] {
 }
 
 export function messageDraft(topic: string, payload: unknown, options: DurableOptions): Draft {
-  const entry = encodeEntry(payload, options.headers, options.id);
+  const entry = encodeEntry(payload, traced(options.headers), options.id);
   return draft(topic, entry, options.ttl, {}, conditionsOf(topic, options));
 }
 
@@ -110,7 +111,7 @@ export function keyDraft(bucket: string, key: string, value: unknown, options: P
 
 export function jobDraft(queue: string, payload: unknown, { key, delay, id, headers }: PushOptions): Draft {
   const topic = `$queue.${queue}.5${key === undefined ? '' : `.${key}`}`;
-  const entry = encodeEntry(payload, headers, id);
+  const entry = encodeEntry(payload, traced(headers), id);
   return draft(topic, entry, undefined, { delayMs: checkSeq('delay', delay) ?? 0 }, conditionsOf(topic, { headers }));
 }
 

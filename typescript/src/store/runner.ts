@@ -3,6 +3,8 @@ import { nothing, onAbort } from '../core/abort.js';
 import { type Cancel, now } from '../core/alarms.js';
 import type { Connection, Part } from '../core/connection.js';
 import { hasCode, invalid, messageOf, SinewError } from '../errors.js';
+import { around, HandlerHooks } from '../hooks.js';
+import { CONSUMER, handling } from '../trace.js';
 import type { ResponseOf } from '../wire/streams.js';
 import { isUnreachable, rejected } from './errors.js';
 import { GiveUp, Job, type JobHandler, Retry } from './job.js';
@@ -225,12 +227,14 @@ export class Runner implements Part {
       // A handler that was told to stop may have returned without doing its work.
       this.#settle(job, lease, job.error ? { cause: job.error } : failure);
     };
-    Promise.resolve(job)
-      .then(this.#handler)
-      .then(checkDone)
-      .then(settle, (cause: unknown) => {
+    const { stream } = job.consumer;
+    const work = (): Promise<undefined> => Promise.resolve(job).then(this.#handler).then(checkDone);
+    handling(job, stream, CONSUMER, () => around(this.#connection.use(HandlerHooks).all, stream, job, work)).then(
+      settle,
+      (cause: unknown) => {
         settle({ cause });
-      });
+      },
+    );
   }
 
   #settle(job: Job, lease: Lease, failure: { cause: unknown } | undefined): void {

@@ -8,6 +8,7 @@ import type { Gate } from '../core/gate.js';
 import type { Link } from '../core/link.js';
 import { cancelled, type ErrorCode, refused, SinewError } from '../errors.js';
 import { checkSize, encodeEntry } from '../payload.js';
+import { traced } from '../trace.js';
 import { type ControlOf, LAST_PING } from '../wire/control.js';
 import { ACKED, beginRun, endRun, type Entry, entrySize, REPORT, writeEntry } from '../wire/runs.js';
 import { HIGH, LOW, REQUIRE_SUBSCRIBERS, RETAIN } from '../wire/runs.js';
@@ -363,7 +364,7 @@ function prepare(
 
   return {
     topic: checkTopic(topic),
-    entry: encodeEntry(payload, options?.headers, options?.id),
+    entry: encodeEntry(payload, traced(options?.headers), options?.id),
     flags: flags | (options?.retain ? RETAIN : 0) | (options?.requireSubscribers ? REQUIRE_SUBSCRIBERS : 0),
     ttlMs: options?.ttl === undefined ? 0 : checkNumber('ttl', options.ttl, 1, Number.MAX_SAFE_INTEGER),
     fromMs: options?.ttl ? stamp() : 0,

@@ -27,6 +27,14 @@ export const MOVABLE = 128;
 /** In the `strategy` of a request to a provider: the caller may not see the text of an unexpected failure. */
 export const HIDES_FAILURES = 128;
 
+// Also in `strategy`: the inquiries, which the client answers without a handler.
+export const INQUIRY = 96;
+export const DESCRIBE = 32;
+export const SET_WEIGHT = 64;
+
+/** The most bytes of a provider's version. */
+export const MAX_VERSION = 128;
+
 // The flags of a data or credit frame.
 export const CALLER = 1;
 export const END_ITEM = 2;
@@ -188,7 +196,9 @@ function readRequest(from: Reader): RequestFrame {
 }
 
 /** Reads one provider's answer to a call with the strategy `all`. */
-export function readGathered(item: Uint8Array): Outcome & { node: Uint8Array; provider: Uint8Array } {
+export function readGathered(item: Uint8Array): Outcome & { node: Uint8Array; provider: Uint8Array; instance?: Id } {
   const from = new Reader(item);
-  return { node: from.bytes(32), provider: from.bytes(32), status: from.u16(), code: from.u16(), body: from.bytes() };
+  const head = { node: from.bytes(32), provider: from.bytes(32), status: from.u8() };
+  const hasInstance = from.u8() === 1;
+  return { ...head, code: from.u16(), ...(hasInstance && { instance: from.u64() }), body: from.bytes() };
 }
