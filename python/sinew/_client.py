@@ -7,7 +7,7 @@ import math
 import os
 import re
 import sys
-from collections.abc import AsyncGenerator, AsyncIterable, Callable, Iterable, Sequence
+from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, TypeVar, Unpack, overload
 
 from . import _codec, _native, _node, _session
@@ -20,14 +20,16 @@ from ._node import Node
 from ._services import Announcement, Serving
 from ._session import Session
 from ._termination import Termination
+from ._trace import OPENTELEMETRY, current, handled, traced
 from ._views import PresenceView, RetainedView
 from ._waiting import ASYNCIO, Closing, Opening, Style, opens
 from .errors import ConnectError, Error, InvalidArgument, TimedOut, UnknownOutcome
 
 if TYPE_CHECKING:
-    from . import _lock, _objects, _rows, _streams, _transaction, records
+    from . import _hooks, _lock, _objects, _rows, _streams, _transaction, records
     from . import options as _options
 else:
+    _hooks = Module("._hooks")
     _lock = Module("._lock")
     _objects = Module("._objects")
     _rows = Module("._rows")
@@ -40,6 +42,8 @@ else:
     __getattr__, __dir__ = exports(__name__, {"Answer": "records"})
 
 F = TypeVar("F", bound=Callable[..., Any])
+H = TypeVar("H", bound="_hooks.HandlerHook")
+C = TypeVar("C", bound="_hooks.CallHook")
 
 # The variable with the address of the node that the fixture `sinew_client` has started.
 TEST_SERVER = "_SINEW_TEST_SERVER"
@@ -82,6 +86,7 @@ class Client(Closing):
         self._try_publish = session.native.try_publish
         self._close_timeout, self._node = close_timeout, node
         self._send_timeout = send_timeout
+        self._call_hooks: list[_hooks.Hook] = []
 
     def __repr__(self) -> str:
         return f"<sinew.Client {'closed' if self._session.is_closed else 'open'}>"
@@ -110,15 +115,17 @@ class Client(Closing):
 
     async def publish(self, topic: str, payload: object = NOTHING, **options: Unpack[_options.PublishOptions]) -> None:
         """Queues a message, which each subscriber gets at most once. Waits up to `send_timeout` for room."""
-        if options or not self._try_publish(topic, payload):
+        is_traced = (handled() or OPENTELEMETRY in sys.modules) and current()
+        if options or is_traced or not self._try_publish(topic, payload):
             await self._publish(topic, payload, options)
 
     async def _publish(self, topic: str, payload: object, options: _options.PublishOptions) -> None:
         encoded, mark = _codec.encode(payload)
-        is_untried = not options and not isinstance(payload, bytes | str)
+        with_trace = traced(options)
+        is_untried = not with_trace and not isinstance(payload, bytes | str)
         if is_untried and self._native.try_publish_encoded(topic, encoded, mark):
             return
-        publish = _native.publish(self._native, topic, encoded, _codec.marked(options, mark), False, None)
+        publish = _native.publish(self._native, topic, encoded, _codec.marked(with_trace, mark), False, None)
         await self._send(publish, awaits_answer=bool(options.get("require_subscribers")))
         if not options:
             # The fast way refuses now and then, so that a loop of publishes does not starve the other tasks.
@@ -139,7 +146,7 @@ class Client(Closing):
         self, topic: str, payload: object = NOTHING, **options: Unpack[_options.PublishOptions]
     ) -> records.Report:
         """Like `publish`, and reports for how many subscribers the message was queued."""
-        publish = _native.publish(self._native, topic, *_codec.pack(payload, options), True, None)
+        publish = _native.publish(self._native, topic, *_codec.pack(payload, traced(options)), True, None)
         return records.Report(*await self._send(publish, awaits_answer=True))
 
     async def publish_acked(
@@ -151,7 +158,7 @@ class Client(Closing):
         **options: Unpack[_options.PublishOptions],
     ) -> records.Report:
         """Delivers a message at least once, and reports how many subscribers have read it within the timeout."""
-        publish = _native.publish(self._native, topic, *_codec.pack(payload, options), True, timeout)
+        publish = _native.publish(self._native, topic, *_codec.pack(payload, traced(options)), True, timeout)
         return records.Report(*await self._run(publish))
 
     async def publish_durable(
@@ -164,7 +171,7 @@ class Client(Closing):
         self, topic: str, payload: object = NOTHING, **options: Unpack[_options.DurableOptions]
     ) -> _streams.Receipt:
         """Like `publish_durable`, but returns once the message is queued. Keep many receipts open for a high rate."""
-        store = _native.store(self._native, topic, *_codec.pack(payload, options))
+        store = _native.store(self._native, topic, *_codec.pack(payload, traced(options)))
         return _streams.Receipt(self._session, await self._run(store))
 
     def transaction(self) -> _transaction.Transaction:
@@ -203,10 +210,13 @@ class Client(Closing):
         **options: Unpack[_options.CallOptions],
     ) -> Result:
         """Calls one provider, and reads its answer as `result`. An error says whether the call was `executed`."""
+        if self._call_hooks:
+            async with self._calling(name, options) as hooked:
+                return await self._call(name, argument, result, hooked, asks_subscribers=False)
         if result is bytes:
-            call = _native.call(self._native, name, *_codec.pack(argument, options), False)
+            call = _native.call(self._native, name, *_codec.pack(argument, traced(options)), False)
             return (await self._run(call))[0]  # type: ignore[return-value]
-        return await self._call(name, argument, result, options, asks_subscribers=False)
+        return await self._call(name, argument, result, traced(options), asks_subscribers=False)
 
     async def request(
         self,
@@ -217,10 +227,24 @@ class Client(Closing):
         **options: Unpack[_options.CallOptions],
     ) -> Result:
         """Like `call`, but without a provider it asks the topic's subscribers, such as NATS and MQTT responders."""
-        return await self._call(name, argument, result, options, asks_subscribers=True)
+        if self._call_hooks:
+            async with self._calling(name, options) as hooked:
+                return await self._call(name, argument, result, hooked, asks_subscribers=True)
+        return await self._call(name, argument, result, traced(options), asks_subscribers=True)
+
+    @contextlib.asynccontextmanager
+    async def _calling(self, name: str, options: _options.CallOptions) -> AsyncIterator[Mapping[str, Any]]:
+        """Runs the hooks around a call, and gives its options. The trace comes last: a hook may start a span."""
+        if not self._call_hooks:
+            yield traced(options)
+            return
+
+        headers = dict(options.get("headers") or {})
+        async with _hooks.around(self._call_hooks, self._session.style is ASYNCIO, name, headers):
+            yield traced({**options, "headers": headers})
 
     async def _call(
-        self, name: str, argument: object, kind: Kind[Result], options: _options.CallOptions, asks_subscribers: bool
+        self, name: str, argument: object, kind: Kind[Result], options: Mapping[str, Any], asks_subscribers: bool
     ) -> Result:
         decode = _reader(kind)
         reply = await self._run(_native.call(self._native, name, *_codec.pack(argument, options), asks_subscribers))
@@ -237,10 +261,11 @@ class Client(Closing):
     ) -> AsyncGenerator[Result, None]:
         """Sends one argument, and yields the answers. Closing the generator cancels the call."""
         decode = _reader(result)
-        answers, _ = await self._run(_native.open_call(self._native, name, *_codec.pack(argument, options), False))
-        with contextlib.closing(answers):
-            while (answer := await self._run(answers.next())) is not None:
-                yield _read(decode, *answer)
+        async with self._calling(name, options) as hooked:
+            answers, _ = await self._run(_native.open_call(self._native, name, *_codec.pack(argument, hooked), False))
+            with contextlib.closing(answers):
+                while (answer := await self._run(answers.next())) is not None:
+                    yield _read(decode, *answer)
 
     async def exchange(
         self,
@@ -252,7 +277,10 @@ class Client(Closing):
     ) -> AsyncGenerator[Result, None]:
         """Sends items and yields answers at the same time. An exception in `items` cancels the call."""
         decode = _reader(result)
-        async with contextlib.aclosing(self._exchange(name, items, options, needs_answer=False)) as answers:
+        async with (
+            self._calling(name, options) as hooked,
+            contextlib.aclosing(self._exchange(name, items, hooked, needs_answer=False)) as answers,
+        ):
             async for answer in answers:
                 yield _read(decode, *answer)
 
@@ -260,7 +288,7 @@ class Client(Closing):
         self,
         name: str,
         items: Iterable[object] | AsyncIterable[object],
-        options: _options.CallOptions,
+        options: Mapping[str, Any],
         needs_answer: bool,
     ) -> AsyncGenerator[tuple[bytes, _codec.Mark], None]:
         if isinstance(items, str | bytes):
@@ -306,9 +334,10 @@ class Client(Closing):
     ) -> Result:
         """Sends items, and returns the one result."""
         decode = _reader(result)
-        async for answer in self._exchange(name, items, options, needs_answer=True):
-            last = answer
-        value: Result = _read(decode, *last)
+        async with self._calling(name, options) as hooked:
+            async for answer in self._exchange(name, items, hooked, needs_answer=True):
+                last = answer
+            value: Result = _read(decode, *last)
         return value
 
     async def gather(
@@ -322,16 +351,35 @@ class Client(Closing):
     ) -> AsyncGenerator[records.Answer[Result], None]:
         """Calls all providers, and yields their answers as they arrive: all, or the first `answers`."""
         decode = _reader(result)
-        body, marked = _codec.pack(argument, options)
-        rows = await self._run(_native.gather(self._native, name, body, answers, marked))
-        with contextlib.closing(rows):
-            while (row := await self._run(rows.next())) is not None:
-                node, provider, outcome, mark = row
-                try:
-                    outcome = outcome if isinstance(outcome, Error) else _read(decode, outcome, mark)
-                except Error as error:
-                    outcome = error
-                yield records.Answer(node, provider, outcome if isinstance(outcome, Error) else None, outcome)
+        async with self._calling(name, options) as hooked:
+            body, marked = _codec.pack(argument, hooked)
+            rows = await self._run(_native.gather(self._native, name, body, answers, marked))
+            with contextlib.closing(rows):
+                while (row := await self._run(rows.next())) is not None:
+                    node, provider, instance, outcome, mark = row
+                    try:
+                        outcome = outcome if isinstance(outcome, Error) else _read(decode, outcome, mark)
+                    except Error as error:
+                        outcome = error
+                    failure = outcome if isinstance(outcome, Error) else None
+                    yield records.Answer(node, provider, failure, outcome, instance)
+
+    def wrap_calls(self, hook: C) -> C:
+        """Wraps all later calls of this client in `hook(name, headers)`, a generator that yields once.
+
+        The call happens at the `yield`, which raises its error. Before that, the hook may change the headers, or raise.
+        """
+        self._call_hooks.append(_hooks.Hook(hook, self._session.style is ASYNCIO))
+        return hook
+
+    def wrap_handlers(self, hook: H) -> H:
+        """Wraps all handlers of this client's procedures and runners in `hook(name, request)`, which yields once.
+
+        The handler runs at the `yield`, which raises its exception. To refuse a call, raise an `AppError` before that.
+        `request` is a `Request`, or for a job an `Attempt`. An `async def` hook needs `async def` handlers.
+        """
+        self._session.handler_hooks.append(_hooks.Hook(hook, self._session.style is ASYNCIO))
+        return hook
 
     @overload
     def serve(self, name: str, **options: Unpack[_options.ServeOptions]) -> Callable[[F], F]: ...

@@ -5,11 +5,13 @@ from __future__ import annotations
 import collections.abc as abc
 import contextlib
 import inspect
+import json
 import time
-from collections.abc import AsyncIterator, Callable, Iterator
-from typing import Any, get_args, get_origin
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping
+from typing import Any, TypeAlias, get_args, get_origin
 
-from . import _codec, _native
+from . import _codec, _native, _schema, _trace
+from ._hooks import Hook, around, is_function
 from ._log import get_logger
 from ._request import Request
 from ._waiting import ASYNCIO, BLOCKING, block
@@ -22,6 +24,8 @@ log = get_logger()
 _RAISED, _BAD_ARGUMENT = 1, 400
 _UNTYPED = inspect.Parameter.empty
 _STREAMS = (abc.AsyncIterator, abc.AsyncIterable, abc.AsyncGenerator, abc.Iterator, abc.Iterable, abc.Generator)
+
+_Answer: TypeAlias = tuple[bytes, _codec.Mark] | tuple[bytes, _codec.Mark, Mapping[str, str]]
 
 
 def _request(call: _native.Call) -> Request:
@@ -37,16 +41,13 @@ def _is_stream(kind: Any) -> bool:
     return (get_origin(kind) or kind) in _STREAMS
 
 
-def is_function(test: Callable[[Any], bool], function: Any) -> bool:
-    """Also looks into an object with `__call__`."""
-    return test(function) or test(type(function).__call__)
-
-
 class Handler:
-    def __init__(self, name: str, function: Callable[..., Any]) -> None:
-        self._name, self._function = name, function
+    def __init__(self, name: str, function: Callable[..., Any], hooks: list[Hook]) -> None:
+        self._name, self._function, self._hooks = name, function, hooks
         yields_async = is_function(inspect.isasyncgenfunction, function)
         self.is_async = yields_async or is_function(inspect.iscoroutinefunction, function)
+        for hook in hooks:
+            hook.check(self.is_async)
         self._run = (ASYNCIO if self.is_async else BLOCKING).run
         self._yields = yields_async or is_function(inspect.isgeneratorfunction, function)
         self.streams = self._yields
@@ -54,9 +55,25 @@ class Handler:
             signature = inspect.signature(function, eval_str=True)
         except ValueError:  # Some built-in functions have none.
             signature = inspect.signature(lambda argument: None)
+        # The annotations, by their keys in the procedure's schema.
+        self._kinds: dict[str, Any] = {}
         self._arguments = self._readers(signature)
         returns = _item_kind(signature.return_annotation) if self._yields else signature.return_annotation
         self._encode = _codec.encoder(bytes if returns is _UNTYPED else returns)
+        self._kinds["output_item" if self._yields else "result"] = returns
+
+    def schema(self) -> str:
+        """The JSON Schemas of what the handler takes and returns. A part that cannot be described is left out."""
+        parts = {}
+        for key, kind in self._kinds.items():
+            if kind is _UNTYPED or kind is Reply:
+                continue
+            try:
+                if schema := _schema.of_payload(kind, is_read=key in ("argument", "input_item")):
+                    parts[key] = json.loads(json.dumps(schema, allow_nan=False))
+            except Exception as problem:  # A library may refuse in any way, and the handler works without a schema.
+                log.info("the %s of %s has no schema: %s", key, self._name, problem)
+        return json.dumps(parts)
 
     def _readers(self, signature: inspect.Signature) -> list[Callable[[_native.Call], Any]]:
         """For each parameter that a call fills, the function that makes its value."""
@@ -68,6 +85,7 @@ class Handler:
                 readers.append(_request)
             elif is_positional and all(reader is _request for reader in readers):
                 readers.append(self._items(_item_kind(kind)) if _is_stream(kind) else _argument(kind))
+                self._kinds |= {"input_item": _item_kind(kind)} if _is_stream(kind) else {"argument": kind}
             elif parameter.default is not parameter.empty or parameter.kind in (
                 parameter.VAR_POSITIONAL,
                 parameter.VAR_KEYWORD,
@@ -106,29 +124,42 @@ class Handler:
         try:
             if not call.enter():
                 return
-            result = self._function(*[read(call) for read in self._arguments])
-            if self._yields:
-                await self._send_all(call, result)
-                call.reply(b"", None)
-                return
-
-            if self.is_async:
-                result = await result
-            if type(result) is Reply:
-                call.reply(*result._encoded(), result.headers)
-            else:
-                call.reply(*self._encode(result))
+            call.reply(*await (self._answer_wrapped if self._hooks or call.is_traced() else self._answer)(call))
         except AppError as error:
-            # The provider of a nested call may have shown this one more than this one's caller may see.
-            if error._is_received and error.code == _RAISED and call.failure_reference():
-                self._fail(call, error)
-            else:
+            if error._procedure is None:
                 call.fail(error.code, error.body)
+            else:
+                self._pass_on(call, error)
         except Exception as error:
             self._fail(call, error)
         except BaseException as error:
             call.fail(_RAISED, type(error).__name__.encode())
             raise
+
+    async def _answer(self, call: _native.Call) -> _Answer:
+        result = self._function(*[read(call) for read in self._arguments])
+        if self._yields:
+            await self._send_all(call, result)
+            return b"", None
+
+        if self.is_async:
+            result = await result
+        return (*result._encoded(), result.headers) if type(result) is Reply else self._encode(result)
+
+    async def _answer_wrapped(self, call: _native.Call) -> _Answer:
+        with _trace.handling(_trace.received(call.details()[0]), f"handle {self._name}", "SERVER"):
+            if not self._hooks:
+                return await self._answer(call)
+            async with around(self._hooks, self.is_async, self._name, _request(call)):
+                return await self._answer(call)
+
+    def _pass_on(self, call: _native.Call, error: AppError) -> None:
+        """The caller takes the error of a nested call for this handler's own, so only the log tells where it arose."""
+        # The provider of a nested call may have shown this one more than this one's caller may see.
+        hidden = call.failure_reference() if error.code == _RAISED else None
+        under = f" (reference {hidden[0]})" if hidden else ""
+        log.warning("the handler of %s has passed on an error of %s%s: %s", self._name, error._procedure, under, error)
+        call.fail(error.code, hidden[1].encode() if hidden else error.body)
 
     def _fail(self, call: _native.Call, error: Exception) -> None:
         """Logs an exception that the handler has not chosen to send, and tells the caller what it may know."""

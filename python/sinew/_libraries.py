@@ -7,7 +7,7 @@ import functools
 import json
 import sys
 from collections.abc import Callable
-from typing import Annotated, Any, get_args, get_origin
+from typing import Annotated, Any, Literal, get_args, get_origin
 
 from . import _aliases
 from ._leaves import leaves, path_of
@@ -55,19 +55,28 @@ def reader(kind: Any) -> Callable[[bytes], Any] | None:
     return lambda payload: _unmasked(validate(payload), _MASK.encode() in payload)
 
 
-def converter(kind: Any) -> Callable[[Any], Any] | None:
-    """Builds a `kind` from parsed JSON. pydantic gets JSON again, because strict models take dates only from there."""
+def owner(kind: Any) -> Literal["msgspec", "pydantic"] | None:
+    """The library whose rules apply to a type."""
     origin = get_origin(kind) or kind
     notes = get_args(kind)[1:] if origin is Annotated else ()
     packages = {type(note).__module__.partition(".")[0] for note in notes}
 
     if "msgspec" in packages or hasattr(origin, "__struct_fields__"):
+        return "msgspec"
+    has_notes = "pydantic" in sys.modules and packages & {"pydantic", "annotated_types"}
+    return "pydantic" if hasattr(origin, "model_validate_json") or _is_pydantic(origin) or has_notes else None
+
+
+def converter(kind: Any) -> Callable[[Any], Any] | None:
+    """Builds a `kind` from parsed JSON. pydantic gets JSON again, because strict models take dates only from there."""
+    library = owner(kind)
+    if library == "msgspec":
         return functools.partial(
             _with_msgspec, lambda value: sys.modules["msgspec"].convert(value, kind, str_keys=True)
         )
-    if hasattr(origin, "model_validate_json"):
+    if hasattr(get_origin(kind) or kind, "model_validate_json"):
         return _with_pydantic(kind, kind.model_validate_json, kind.model_validate)
-    if _is_pydantic(origin) or ("pydantic" in sys.modules and packages & {"pydantic", "annotated_types"}):
+    if library == "pydantic":
         adapter = _adapter(kind)
         return _with_pydantic(
             kind, lambda text: adapter.validate_json(f"[{text}]")[0], lambda value: adapter.validate_python((value,))[0]

@@ -8,8 +8,8 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any
 
-from . import _codec, _native, _pulse, _rows, _signals
-from ._handlers import is_function
+from . import _codec, _native, _pulse, _rows, _signals, _trace
+from ._hooks import Hook, around, is_function
 from ._log import log
 from ._services import Threads, until_ended
 from ._session import Session
@@ -86,10 +86,13 @@ def _reader(kind: Any) -> Callable[[Attempt], Any]:
 
 
 class _Handler:
-    def __init__(self, name: str, function: Callable[..., Any]) -> None:
+    def __init__(self, name: str, function: Callable[..., Any], hooks: list[Hook]) -> None:
         self._name = name
         self._function = function
+        self._hooks = hooks
         self.is_async = is_function(inspect.iscoroutinefunction, function)
+        for hook in hooks:
+            hook.check(self.is_async)
 
         try:
             signature = inspect.signature(function, eval_str=True)
@@ -113,11 +116,13 @@ class _Handler:
         job = _rows.stored(Attempt, row, deliveries, native)
 
         try:
-            result = self._function(*[read(job) for read in self._arguments])
-            if self.is_async:
-                result = await result
-            if result is not None:
-                _check_done(result)
+            trace = _trace.received(job.raw_headers)
+            if trace is None and not self._hooks:
+                await self._process(job)
+            else:
+                with _trace.handling(trace, f"process {self._name}", "CONSUMER"):
+                    async with around(self._hooks, self.is_async, self._name, job):
+                        await self._process(job)
         except Exception as error:
             cause = ungrouped(error)
             if isinstance(cause, Retry):
@@ -136,6 +141,13 @@ class _Handler:
             log.exception("%s: job %d tried to exit", self._name, job.seq)
         else:
             native.finish()
+
+    async def _process(self, job: Attempt) -> None:
+        result = self._function(*[read(job) for read in self._arguments])
+        if self.is_async:
+            result = await result
+        if result is not None:
+            _check_done(result)
 
 
 def _check_done(result: object) -> None:
@@ -162,7 +174,7 @@ class Runner(Closing):
     def __init__(self, session: Session, name: str, function: Callable[..., Any]) -> None:
         self._session = session
         self._name = name
-        self._handler = _Handler(name, function)
+        self._handler = _Handler(name, function, session.handler_hooks)
         if self._handler.is_async and session.style is not ASYNCIO:
             raise TypeError(f"the handler of {name} is `async def`, which needs the client of sinew.connect")
 
@@ -196,7 +208,7 @@ class Runner(Closing):
         _pulse.start(self._session)
 
         if self._handler.is_async:
-            start_task(self._read())
+            _trace.outside().run(start_task, self._read())
         else:
             limit = (options.get("concurrency") or 1) + (_MAX_OVERDUE_THREADS if options.get("time_limit") else 0)
             Threads(self._name, in_turns(self._attempts), self._handler.execute, limit).add()

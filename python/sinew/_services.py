@@ -9,7 +9,7 @@ import types
 from collections.abc import Awaitable, Callable, Coroutine, Generator, Mapping
 from typing import TYPE_CHECKING, Any, Literal
 
-from . import _native, _pulse
+from . import _native, _pulse, _trace
 from ._feeds import TURN
 from ._lazy import Module
 from ._log import log
@@ -62,8 +62,9 @@ class Announcement(Closing):
         await self._session.run(self._lease.update(metadata))
 
     async def wait_closed(self) -> None:
-        """Waits until it or its client is closed. Raises if the node ends it, as after a change of the access list.
+        """Waits until it or its client is closed. Raises if the node ends it for good.
 
+        A service that loses its permission stays open, and returns with the permission.
         It treats SIGTERM as `Client.wait_closed` does.
         """
         try:
@@ -103,14 +104,16 @@ class Serving(Announcement):
     def __init__(
         self, session: Session, name: str, function: Callable[..., Any], options: _options.ServeOptions
     ) -> None:
-        self._handler = _handlers.Handler(name, function)
+        self._handler = _handlers.Handler(name, function, session.handler_hooks)
         if self._handler.is_async and session.style is not ASYNCIO:
             raise TypeError(f"the handler of {name} is `async def`, which needs the client of sinew.connect")
 
         self._code: types.CodeType | None = getattr(inspect.unwrap(function), "__code__", None)
         self._module = getattr(function, "__module__", None)
         in_threads = not self._handler.is_async
-        self._calls, self._announcing = _native.serve(session.native, name, self._handler.streams, in_threads, options)
+        self._calls, self._announcing = _native.serve(
+            session.native, name, self._handler.streams, in_threads, self._handler.schema(), options
+        )
         self._max_threads = options.get("concurrency") or _DEFAULT_CONCURRENCY
         super().__init__(session, name, None)
         self._replace_earlier()
@@ -174,7 +177,7 @@ class Serving(Announcement):
 
     def _execute_calls(self) -> None:
         if self._handler.is_async:
-            start_task(self._read())
+            _trace.outside().run(start_task, self._read())
         else:
             Threads(self.name, side_by_side(self._calls), self._handler.execute, self._max_threads).add()
 

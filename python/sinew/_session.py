@@ -18,6 +18,7 @@ from ._waiting import Style, block
 from .errors import Error
 
 if TYPE_CHECKING:
+    from . import _hooks
     from . import options as _options
 else:
     _options = Module(".options")
@@ -59,6 +60,7 @@ class Session:
         self.locks: set[_native.Lock] = set()
         self.refusal: BaseException | None = None
         self.on_refusal: set[Callable[[], None]] = set()
+        self.handler_hooks: list[_hooks.Hook] = []
         self.is_closed = False
         sessions.add(self)
 

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import contextlib
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 from typing import Any, ClassVar, Self, Unpack
 
-from . import _codec, _native, _rows
+from . import _codec, _native, _rows, _trace
 from ._arguments import as_list
 from ._feeds import Feed
 from ._runner import Runner, reason_of, ungrouped, work_options
@@ -58,6 +59,8 @@ class Delivery(StoredMessage):
     _native: _native.Delivery = field(repr=False, compare=False)
     _session: Session = field(repr=False, compare=False)
     _renews: bool = field(repr=False, compare=False)
+    _source: str = field(repr=False, compare=False)
+    _traces: list[contextlib.AbstractContextManager[None]] = field(default_factory=list, repr=False, compare=False)
 
     @property
     def cancelled(self) -> bool:
@@ -67,6 +70,9 @@ class Delivery(StoredMessage):
     def _enter(self) -> None:
         if self._renews:
             self._native.keep()
+        if trace := _trace.received(self.raw_headers):
+            self._traces.append(_trace.handling(trace, f"process {self._source}", "CONSUMER"))
+            self._traces[-1].__enter__()
 
 
 class Job(Delivery):
@@ -108,6 +114,8 @@ class Job(Delivery):
         return self
 
     async def __aexit__(self, kind: type[BaseException] | None, error: BaseException | None = None, *_: object) -> None:
+        if self._traces:
+            self._traces.pop().__exit__(kind, error, error.__traceback__ if error else None)
         if self._native.is_settled():
             return
 
@@ -128,7 +136,7 @@ async def _work(session: Session, name: str, consumer: _native.Consumer, options
     # A program that sets `ack_wait` may count on it as a time limit.
     renews = options.get("ack_wait") is None
     source = await session.run(consumer.work())
-    return Feed(session, name, source, lambda row: _rows.stored(Job, row[0], row[1], row[2], row[3], session, renews))
+    return Feed(session, name, source, lambda row: _rows.stored(Job, row[0], *row[1:], session, renews, name))
 
 
 class Managed:
@@ -325,7 +333,7 @@ class Queue(Managed):
 
     async def send(self, payload: object, **options: Unpack[PushOptions]) -> Receipt:
         """Like `push`, but returns once the job is queued. Keep many receipts open for a high rate."""
-        push = (await self._open()).push(*_codec.pack(payload, options))
+        push = (await self._open()).push(*_codec.pack(payload, _trace.traced(options)))
         return Receipt(self._session, await self._session.run(push))
 
     async def schedule(self, name: str, payload: object = _codec.NOTHING, **options: Unpack[ScheduleOptions]) -> None:

@@ -9,6 +9,7 @@ from . import _codec, _native
 from ._runner import Attempt
 from ._session import Session
 from ._streams import Bucket, Delivery, Queue
+from ._trace import traced
 from .errors import Error, WrongRevision
 from .options import DurableOptions, PushOptions, PutOptions
 from .records import Stored
@@ -49,7 +50,7 @@ class Transaction:
 
     def publish(self, topic: str, payload: object = _codec.NOTHING, **options: Unpack[DurableOptions]) -> None:
         """Stores a message in the stream of its topic."""
-        packed = _codec.pack(payload, options)
+        packed = _codec.pack(payload, traced(options))
         self._add(lambda: self._native.publish(self._session.native, topic, *packed))
         self._conditions.append((topic, options.get("if_last")))
 
@@ -65,7 +66,7 @@ class Transaction:
     def push(self, queue: Named | str, payload: object, **options: Unpack[PushOptions]) -> None:
         """Adds a job to a queue."""
         handle = self._handle(Queue, queue)
-        packed = _codec.pack(payload, options)
+        packed = _codec.pack(payload, traced(options))
 
         async def step() -> None:
             self._native.push(await handle._open(), *packed)

@@ -5,6 +5,7 @@ Each class wraps its namesake in `sinew`, and has no logic of its own.
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, TypeVar, Unpack, overload
 
@@ -13,6 +14,7 @@ from ._codec import BYTES, NOTHING, Kind, Result
 from ._lazy import Module, exports
 from ._native import Message
 from ._node import Node
+from ._trace import OPENTELEMETRY, current, handled
 from ._waiting import BLOCKING, finish
 from ._wrapping import Feed, _blocks, _Closing, _feed, _iterate, _opens, _same, _wraps
 
@@ -169,7 +171,8 @@ class Client(_Closing[_client.Client]):
 
     def publish(self, topic: str, payload: object = NOTHING, **options: Unpack[_options.PublishOptions]) -> None:
         """Queues a message, which each subscriber gets at most once. Waits up to `send_timeout` for room."""
-        if options or not self._try_publish(topic, payload):
+        is_traced = (handled() or OPENTELEMETRY in sys.modules) and current()
+        if options or is_traced or not self._try_publish(topic, payload):
             finish(self._inner._publish(topic, payload, options))
 
     events = _wraps(_client.Client.events, _feed)
@@ -200,6 +203,8 @@ class Client(_Closing[_client.Client]):
     lock = _opens(_client.Client.lock, lambda inner: _blocking_store.Lock(inner))
     streams = _blocks(_client.Client.streams)
     wait_closed = _blocks(_client.Client.wait_closed)
+    wrap_calls = _same(_client.Client.wrap_calls)
+    wrap_handlers = _same(_client.Client.wrap_handlers)
 
     # Spelled out, because a derived signature would lose the default of `Result`.
     def call(

@@ -117,7 +117,8 @@ class AppError(Error):
     executed = "yes"
     code: int
     body: bytes
-    _is_received = False
+    _procedure: str | None = None
+    """The procedure that has failed with this error, unless the program has made the error itself."""
 
     def __init__(self, code: int, body: object = b"") -> None:
         if not 0 <= code <= 0xFFFF:

@@ -181,8 +181,10 @@ class CallOptions(TypedDict, total=False):
     """For `call_stream`, `exchange` and `upload`: the timeout covers only the opening. The provider must allow it."""
     instance: Instance | None
     """Calls only this result of `lookup`."""
+    version: str | None
+    """Calls only providers of this version, or fails."""
     parent: Request | None
-    """The request that a handler is serving. The call gets its trace context, and ends by its deadline."""
+    """The request that a handler is serving. The call ends by its deadline, and joins its trace."""
 
 
 class ServiceOptions(TypedDict, total=False):
@@ -199,6 +201,10 @@ class AnnounceOptions(ServiceOptions, total=False):
 
 
 class ServeOptions(ServiceOptions, total=False):
+    version: str | None
+    """The metadata `version`, which callers can ask for and the metrics show."""
+    weight: int | None
+    """Its share of the calls, relative to the other providers: from 0 to 10,000. Default 100."""
     concurrency: int | None
     """Calls that run at once, from 1 to 1,024. Default 64."""
     idempotent: bool

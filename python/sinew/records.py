@@ -135,6 +135,8 @@ class Answer(Generic[Result]):
     provider: str
     error: Error | None
     _result: Any
+    instance: int | None = None
+    """Tells apart the clients that share the identity `provider`. `None` from a node of 0.1.7."""
 
     @property
     def result(self) -> Result:

@@ -38,6 +38,7 @@ fn builder(client: &Client, name: &str, options: &Options<'_>) -> PyResult<CallB
         "hedged" => flag(call, given, CallBuilder::hedged),
         "endless" => flag(call, given, CallBuilder::endless),
         "instance" => Ok(call.instance(&instance(given)?)),
+        "version" => Ok(call.version(given.extract::<&str>()?)),
         "parent" => parent(call, given),
         "fresh" => flag(call, given, CallBuilder::fresh),
         "strategy" => Ok(call.strategy(match given.extract()? {
@@ -134,7 +135,8 @@ pub(crate) fn open_call(
     needs_answer: bool,
 ) -> PyResult<Operation> {
     let (call, body) = (builder(client, name, options)?, body.map(Bytes::copy_from_slice));
-    let source = move |answers| marked_answers(answers, needs_answer);
+    let procedure = Arc::from(name);
+    let source = move |answers| marked_answers(answers, procedure, needs_answer);
     calling(name, async move {
         let Some(body) = body else {
             let (sender, answers) = call.open().await?;
@@ -146,15 +148,16 @@ pub(crate) fn open_call(
     })
 }
 
-fn marked_answers(answers: Answers, needs_answer: bool) -> PyResult<Source> {
-    Source::unfold((answers, needs_answer), async |(mut answers, needs_answer): (Answers, bool)| {
+fn marked_answers(answers: Answers, name: Arc<str>, needs_answer: bool) -> PyResult<Source> {
+    Source::unfold((answers, name, needs_answer), async |(mut answers, name, needs_answer): (Answers, Arc<str>, bool)| {
         let answer = answers.next().await.or_else(|| needs_answer.then(|| Ok(Bytes::new())));
         let mark = marks::name(answers.mark());
-        (answer.map(|answer| Ok(value((answer?, mark)))), (answers, false))
+        let answer = answer.map(|answer| answer.map_err(|error| Failure::from(error).calling(&name)));
+        (answer.map(|answer| Ok(value((answer?, mark)))), (answers, name, false))
     })
 }
 
-/// Gives a source of each provider's node, id, result or exception, and mark.
+/// Gives a source of each provider's node, id, instance, result or exception, and mark.
 #[pyfunction]
 pub(crate) fn gather(
     client: &Client,
@@ -164,7 +167,7 @@ pub(crate) fn gather(
     options: &Options<'_>,
 ) -> PyResult<Operation> {
     let (call, body) = (builder(client, name, options)?.answers(answers), Bytes::copy_from_slice(body));
-    let (sdk, procedure) = (client.sdk()?.clone(), name.to_owned());
+    let (sdk, procedure, called) = (client.sdk()?.clone(), name.to_owned(), name.to_owned());
 
     calling(name, async {
         let answers = call.gather(body).await?.or_else(move |error| {
@@ -172,14 +175,15 @@ pub(crate) fn gather(
             async move { Err(failure(&sdk, &procedure, error).await) }
         });
 
-        let answers = answers.boxed().map(|answer| {
-            let answer = answer?;
+        let answers = answers.boxed().map(move |answer| {
+            let (answer, name) = (answer.map_err(|failure| failure.calling(&called))?, called.clone());
             Ok(made(move |py| {
                 let result = match answer.result {
                     Ok(body) => value(body)(py)?,
-                    Err(error) => Failure::from(error).exception(py)?.unbind(),
+                    Err(error) => Failure::from(error).calling(&name).exception(py)?.unbind(),
                 };
-                Ok((answer.node.to_string(), answer.provider.to_string(), result, marks::name(answer.mark)))
+                let (node, provider) = (answer.node.to_string(), answer.provider.to_string());
+                Ok((node, provider, answer.instance, result, marks::name(answer.mark)))
             }))
         });
         Ok(made(|_| Source::new(answers)))

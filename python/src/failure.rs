@@ -55,7 +55,8 @@ impl Failure {
 
     /// Most of the SDK's texts for a failed call leave out the name.
     pub(crate) fn calling(self, name: &str) -> Self {
-        if self.names_procedure { self } else { Self { text: format!("{name}: {}", self.text), ..self } }
+        let text = if self.names_procedure { self.text } else { format!("{name}: {}", self.text) };
+        Self { text, ..self }.with("_procedure", value(name.to_owned()))
     }
 
     pub(crate) fn followed_by(self, words: &str) -> Self {
@@ -76,11 +77,9 @@ impl Failure {
             CallError::Overloaded { retry_after } => {
                 failure.class("Overloaded").with("retry_after", value(retry_after.as_secs_f64()))
             }
-            CallError::Application { code, body } => failure
-                .class("AppError")
-                .with("code", value(*code))
-                .with("body", value(body.clone()))
-                .with("_is_received", value(true)),
+            CallError::Application { code, body } => {
+                failure.class("AppError").with("code", value(*code)).with("body", value(body.clone()))
+            }
             _ => failure,
         }
     }

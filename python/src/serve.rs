@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use pyo3::intern;
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
-use sinew_client::{AppError, CachePolicy, ItemSender, Items, Mark, Request, Response, SendError, ServeBuilder};
+use sinew_client::{AppError, CachePolicy, ItemSender, Items, Mark, Request, Response, Schema, SendError, ServeBuilder};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
@@ -42,10 +42,12 @@ pub(crate) fn serve(
     name: &str,
     streams: bool,
     in_threads: bool,
+    schema: &str,
     options: &Options<'_>,
 ) -> PyResult<(Source, Operation)> {
     let builder = configure(client.sdk()?.serve(name), options, set)?;
     let builder = if in_threads { builder.holds_slots() } else { builder };
+    let builder = described(builder, name, schema);
     let (waiting, mut taken) = mpsc::channel::<Incoming>(MAX_WAITING);
     let calls = futures::stream::poll_fn(move |cx| taken.poll_recv(cx))
         .filter(|call| std::future::ready(!call.ended.is_cancelled()))
@@ -58,11 +60,25 @@ pub(crate) fn serve(
     Ok((Source::new(calls)?, Operation::new(announce)?))
 }
 
+/// The program has not asked for a schema, so one that is too large or too deep must not keep it from serving.
+fn described(builder: ServeBuilder, name: &str, schema: &str) -> ServeBuilder {
+    match serde_json::from_str::<Schema>(schema) {
+        _ if schema == "{}" => builder,
+        Ok(schema) if schema.fits() => builder.schema(schema),
+        _ => {
+            tracing::warn!("{name} offers no schema, because its types are too large for {} bytes", Schema::MAX_BYTES);
+            builder
+        }
+    }
+}
+
 fn set(builder: ServeBuilder, name: &str, given: &Bound<'_, PyAny>) -> PyResult<ServeBuilder> {
     match name {
         "concurrency" => Ok(builder.concurrency(given.extract()?)),
         "ttl" => Ok(builder.ttl(time(given)?)),
         "about" => Ok(builder.about(given.extract::<&str>()?)),
+        "version" => Ok(builder.version(given.extract::<&str>()?)),
+        "weight" => Ok(builder.weight(given.extract()?)),
         "metadata" => {
             Ok(metadata(given)?.into_iter().fold(builder, |builder, (key, text)| builder.metadata(key, text)))
         }
@@ -141,6 +157,10 @@ impl Call {
 
         variable.call_method1(py, intern!(py, "set"), (self.request()?.number(),))?;
         Ok(self.request()?.begin())
+    }
+
+    fn is_traced(&self) -> PyResult<bool> {
+        Ok(self.request()?.headers().get("traceparent").is_some())
     }
 
     fn body(&self) -> PyResult<&[u8]> {

@@ -19,10 +19,9 @@ def report(request: sinew.Request):
 
 def check_nested(plain, passed_on, shorter):
     assert plain[0] <= 10
-    assert plain[1] == {}
     assert 100 < passed_on[0] <= 200
     assert shorter[0] <= 50
-    assert passed_on[1] == shorter[1] == {"traceparent": TRACE}
+    assert plain[1] == passed_on[1] == shorter[1] == {"traceparent": TRACE}
 
 
 async def test_a_handler_passes_its_deadline_and_trace_on(client):
