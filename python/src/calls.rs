@@ -149,12 +149,15 @@ pub(crate) fn open_call(
 }
 
 fn marked_answers(answers: Answers, name: Arc<str>, needs_answer: bool) -> PyResult<Source> {
-    Source::unfold((answers, name, needs_answer), async |(mut answers, name, needs_answer): (Answers, Arc<str>, bool)| {
-        let answer = answers.next().await.or_else(|| needs_answer.then(|| Ok(Bytes::new())));
-        let mark = marks::name(answers.mark());
-        let answer = answer.map(|answer| answer.map_err(|error| Failure::from(error).calling(&name)));
-        (answer.map(|answer| Ok(value((answer?, mark)))), (answers, name, false))
-    })
+    Source::unfold(
+        (answers, name, needs_answer),
+        async |(mut answers, name, needs_answer): (Answers, Arc<str>, bool)| {
+            let answer = answers.next().await.or_else(|| needs_answer.then(|| Ok(Bytes::new())));
+            let mark = marks::name(answers.mark());
+            let answer = answer.map(|answer| answer.map_err(|error| Failure::from(error).calling(&name)));
+            (answer.map(|answer| Ok(value((answer?, mark)))), (answers, name, false))
+        },
+    )
 }
 
 /// Gives a source of each provider's node, id, instance, result or exception, and mark.

@@ -8,7 +8,9 @@ use parking_lot::Mutex;
 use pyo3::intern;
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
-use sinew_client::{AppError, CachePolicy, ItemSender, Items, Mark, Request, Response, Schema, SendError, ServeBuilder};
+use sinew_client::{
+    AppError, CachePolicy, ItemSender, Items, Mark, Request, Response, Schema, SendError, ServeBuilder,
+};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 

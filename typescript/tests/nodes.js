@@ -40,13 +40,13 @@ export class Node {
 
   constructor(...flags) {
     this.name = `node${nodes.push(this)}`;
-    this.#flags = flags;
+    this.#flags = flags.includes('--admin') ? flags : ['--admin', 'off', ...flags];
   }
 
   /** A restart keeps the ports and the data. */
   async start(...more) {
     const { tls, http, mesh } = this.#listen;
-    const flags = ['--data-dir', this.name, '--name', this.name, '--admin', 'off', '--mesh', mesh, ...this.#flags];
+    const flags = ['--data-dir', this.name, '--name', this.name, '--mesh', mesh, ...this.#flags];
     this.child = spawn(BINARY, ['up', '--json', '--listen', tls, '--listen', http, ...flags, ...more], {
       cwd: home,
       env,
@@ -59,6 +59,7 @@ export class Node {
       if (ready.event !== 'ready') continue;
 
       this.#listen = { tls: ready.client[0], http: ready.protocols[0], mesh: ready.mesh[0].replace(/\/p2p.*/, '') };
+      this.admin = ready.admin;
       return Object.assign(this, this.#listen, { id: ready.node, url: this.#listen.http.replace('http', 'ws') });
     }
     throw new Error(`the node has not started: ${log}`);
