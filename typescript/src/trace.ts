@@ -58,6 +58,11 @@ function openTelemetry(): OpenTelemetry | undefined {
   return (globalThis as { [API]?: OpenTelemetry })[API];
 }
 
+/** False as long as the program has had no traced handler, and has not set up OpenTelemetry. */
+export function mayBeInTrace(): boolean {
+  return storage !== undefined || openTelemetry() !== undefined;
+}
+
 function traceOf(parent: string | undefined, tracestate: string | undefined): Trace | undefined {
   const ids = parent && VALID_PARENT.exec(parent)?.[1];
   if (!ids) return undefined;
@@ -73,6 +78,8 @@ function current(): Trace | undefined {
 
 /** The headers of a call, message or job with the current trace, unless they or `parent` name another. */
 export function traced(headers: HeadersInit | undefined, parent?: Envelope): HeadersInit | undefined {
+  if (!parent && !mayBeInTrace()) return headers;
+
   let trace = current();
   const { traceparent, tracestate } = parent?.headers ?? {};
   const isOtherTrace = traceparent && traceparent.slice(3, 35) !== trace?.traceparent.slice(3, 35);

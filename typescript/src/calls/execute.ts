@@ -5,7 +5,7 @@ import type { Packed } from '../encode.js';
 import { AppError, messageOf, SinewError, sourceOf } from '../errors.js';
 import { around, HandlerHooks } from '../hooks.js';
 import { encodeHeaders, pack } from '../payload.js';
-import { handling, SERVER } from '../trace.js';
+import { handling, mayBeInTrace, SERVER } from '../trace.js';
 import { concat, EMPTY } from '../wire/bytes.js';
 import { HIDES_FAILURES, ITEMS_IN, ITEMS_OUT } from '../wire/calls.js';
 import { MAX_CALL_HEADER_BYTES, MAX_CHUNK, Status } from '../wire/calls.js';
@@ -38,23 +38,28 @@ export async function execute(connection: Connection, name: string, handler: Han
   let body = EMPTY;
   let headers = EMPTY;
   const request = new Request(call, argument);
-  const answer = async (): Promise<void> => {
-    let result: unknown = await handler(request);
-    if (isStream(result)) {
-      await sendItems(call, name, result, connection);
-    } else {
-      const given = result instanceof Reply ? result.headers : undefined;
-      if (result instanceof Reply) result = result.body;
-      const [bytes, mark] = packWithin(result, connection);
-      headers = encodeHeaders(given, mark, MAX_CALL_HEADER_BYTES);
-      body = bytes;
-    }
+  const answer = (result: unknown): Promise<void> | undefined => {
+    if (isStream(result)) return sendItems(call, name, result, connection);
+
+    const given = result instanceof Reply ? result.headers : undefined;
+    const [bytes, mark] = packWithin(result instanceof Reply ? result.body : result, connection);
+    headers = encodeHeaders(given, mark, MAX_CALL_HEADER_BYTES);
+    body = bytes;
+    return undefined;
   };
 
   call.hasBegun = call.isRunning = true;
   try {
     const source = call.request.headers.length < MIN_TRACE_BYTES ? undefined : request;
-    await handling(source, name, SERVER, () => around(connection.use(HandlerHooks).all, name, request, answer));
+    const hooks = connection.use(HandlerHooks).all;
+    if (source || hooks.length > 0 || mayBeInTrace()) {
+      const work = async (): Promise<void> => answer(await handler(request));
+      await handling(source, name, SERVER, () => around(hooks, name, request, work));
+    } else {
+      // Each further promise would cost small calls some per cent of their rate.
+      const sending = answer(await handler(request));
+      if (sending) await sending;
+    }
   } catch (cause) {
     status = Status.application;
     headers = EMPTY;
