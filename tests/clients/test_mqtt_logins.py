@@ -167,3 +167,32 @@ def test_the_login_with_most_offline_sessions_loses_one_at_the_limit(nodes, mqtt
         mqtt(node, V3, f"run-{number}", clean=False, login=greedy).disconnect()
     wait_until(lambda: node.metric("sinew_mqtt_sessions_evicted_total") == 3, "three sessions are ended")
     assert mqtt(node, V3, "valve", clean=False, login=modest).session_present
+
+
+def test_a_rotated_password_keeps_sessions_and_retained_values(node, mqtt, admin, name):
+    old = user(node, name, "--publish", f"{name}.>", "--subscribe", f"{name}.jobs")
+    away, connected = (mqtt(node, V3, id, clean=False, login=old) for id in ("away", "connected"))
+    for device in away, connected:
+        device.subscribe(f"{name}/jobs")
+    away.publish(f"{name}/value", "kept", retain=True)
+    away.disconnect()
+
+    new = name, operate(node, "rotate", name)["secret"]
+    assert [mqtt(node, login=login).reason for login in (old, new)] == [0, 0]
+    operate(node, "rotate", name, "--finish")
+    connected.closed()
+    assert mqtt(node, login=old).reason == NOT_AUTHORIZED
+
+    other = mqtt(node, login=admin)
+    other.publish(f"{name}/jobs", "while away")
+    for id in "away", "connected":
+        device = mqtt(node, V3, id, clean=False, login=new)
+        assert device.session_present
+        assert device.payloads(1) == ["while away"]
+
+    other.subscribe(f"{name}/value")
+    assert other.payloads(1) == ["kept"]
+    operate(node, "revoke", name)
+    reader = mqtt(node, login=admin)
+    reader.subscribe(f"{name}/value")
+    assert reader.received() == []

@@ -1,5 +1,6 @@
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::TryFutureExt;
@@ -63,6 +64,7 @@ impl Client {
             credentials: Credentials::default(),
             config: Config {
                 login: None,
+                login_id: Arc::default(),
                 compression: false,
                 connect_timeout: Duration::from_secs(5),
                 close_timeout: Duration::from_secs(5),
@@ -353,6 +355,8 @@ impl Builder {
         };
         hello.validate().map_err(ConnectError::Options)?;
         config.login.clone_from(&credentials.login);
+        // A builder that was cloned must not share it.
+        config.login_id = Arc::default();
         config.frame_limits = FrameLimits::for_payload(config.max_received());
         let link = LinkConfig {
             frame_limits: config.frame_limits,
@@ -361,7 +365,8 @@ impl Builder {
         };
         let dialer = dialer.unwrap_or_else(|| Dialer::new(identity.unwrap_or_else(Identity::generate), link));
         let login = credentials.login.clone();
-        let connector = Connector { dialer: dialer.clone(), hello, trust, login, limit: config.connect_timeout };
+        let (login_id, limit) = (config.login_id.clone(), config.connect_timeout);
+        let connector = Connector { dialer: dialer.clone(), hello, trust, login, login_id, limit };
         let shared = connect_and_spawn(servers, connector, config).await?;
         Ok(Client::new(shared, dialer, credentials))
     }

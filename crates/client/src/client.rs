@@ -51,9 +51,9 @@ impl Client {
     }
 
     /// This client's identity, which subscribers see as [`Message::publisher`](crate::Message::publisher).
-    /// With a password or token, it is the id of that login.
+    /// With a password, a token or a key that has replaced another, it is the id of that login.
     pub fn peer_id(&self) -> PeerId {
-        let of_login = self.credentials().login.as_ref().and_then(|login| *login.id.lock());
+        let of_login = *self.shared().config.login_id.lock();
         of_login.unwrap_or_else(|| self.dialer().peer_id())
     }
 

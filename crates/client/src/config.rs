@@ -15,6 +15,8 @@ pub(crate) const DEFAULT_MAX_IN_FLIGHT: usize = 4096;
 #[derive(Debug, Clone)]
 pub(crate) struct Config {
     pub(crate) login: Option<Arc<Login>>,
+    /// What a node has last named as the id of the client's login.
+    pub(crate) login_id: Arc<parking_lot::Mutex<Option<sinew_wire::PeerId>>>,
     pub(crate) compression: bool,
     pub(crate) connect_timeout: Duration,
     pub(crate) close_timeout: Duration,

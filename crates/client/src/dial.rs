@@ -25,6 +25,8 @@ pub(crate) struct Connector {
     pub(crate) hello: Hello,
     pub(crate) trust: Trust,
     pub(crate) login: Option<Arc<Login>>,
+    /// What a node has last named as the id of the client's login.
+    pub(crate) login_id: Arc<parking_lot::Mutex<Option<PeerId>>>,
     /// The timeout for one server.
     pub(crate) limit: Duration,
 }
@@ -109,13 +111,15 @@ async fn greet(
             None => secret_of(login, connector.limit).await?,
         };
         answer = exchange(&mut greeting, &server, &Control::Login(secret)).await?;
-        if let Control::LoggedIn { id } = answer {
-            *login.id.lock() = Some(id);
-            answer = read_answer(&mut greeting, &server, Ok(())).await?;
-        }
     } else if let Some(realm) = &trust.realm {
         check_proof(connector, answer, greeting.peer, &server)?;
         answer = exchange(&mut greeting, &server, &Control::Certificate(realm.certificate.clone())).await?;
+    }
+
+    let mut login_id = None;
+    if let Control::LoggedIn { id } = answer {
+        login_id = Some(id);
+        answer = read_answer(&mut greeting, &server, Ok(())).await?;
     }
 
     let welcome = match answer {
@@ -133,6 +137,8 @@ async fn greet(
         decline(established);
         return Err(ConnectError::OldNode { server });
     }
+
+    *connector.login_id.lock() = login_id;
     Ok(established)
 }
 

@@ -79,7 +79,8 @@ pub enum ConnectionEvent {
         /// The node's reason.
         reason: Refusal,
     },
-    /// The node has permanently ended or refused a service's lease. The service is no longer announced.
+    /// The node has ended or refused a service's lease, so the service is no longer announced. After [`Refusal::Denied`]
+    /// the client asks again at least every 5 s, and the service returns with its permission. Other reasons are final.
     ServiceLost {
         /// Its name.
         name: String,

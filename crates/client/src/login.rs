@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use parking_lot::Mutex;
-use sinew_wire::{PeerId, SecretLogin};
+use sinew_wire::SecretLogin;
 
 use crate::error::messages::ConnectError;
 
@@ -22,18 +21,16 @@ pub(crate) struct Login {
     source: Source,
     /// Whether the source can have another secret later.
     pub(crate) is_renewable: bool,
-    /// What a node has last named as the id of this login.
-    pub(crate) id: Mutex<Option<PeerId>>,
 }
 
 impl Login {
     pub(crate) fn new(user: Option<String>, source: Source) -> Arc<Self> {
-        Arc::new(Self { user, source, is_renewable: true, id: Mutex::default() })
+        Arc::new(Self { user, source, is_renewable: true })
     }
 
     pub(crate) fn fixed(user: Option<String>, secret: String) -> Arc<Self> {
         let source: Source = Box::new(move || Box::pin(std::future::ready(Ok(secret.clone()))));
-        Arc::new(Self { user, source, is_renewable: false, id: Mutex::default() })
+        Arc::new(Self { user, source, is_renewable: false })
     }
 
     /// The login for the next connection or renewal.

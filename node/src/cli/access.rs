@@ -75,6 +75,13 @@ pub(crate) enum AccessCommand {
         #[command(flatten)]
         operator: OperatorFlags,
     },
+    /// Give a client a new password or key. The old one works too, until --finish
+    Rotate {
+        #[command(flatten)]
+        rotate: Box<Rotate>,
+        #[command(flatten)]
+        operator: OperatorFlags,
+    },
     /// Permanently shut out a client, certificate, invite, device or node
     Revoke {
         /// A name such as hall or clients.hall, a key, or ISSUER:USER
@@ -249,6 +256,28 @@ pub(crate) struct Grant {
     #[arg(long, value_name = "FILE", conflicts_with_all = ["peer", "secret", "nkey", "import"])]
     pub(crate) out: Option<PathBuf>,
     /// Nodes to name in the identity [default: those in the realm key's file, or in the invite]
+    #[arg(long, value_name = "HOSTS", value_delimiter = ',')]
+    pub(crate) at: Vec<String>,
+}
+
+#[derive(Debug, Args)]
+#[group(skip)]
+pub(crate) struct Rotate {
+    /// Name of the client
+    pub(crate) name: Name,
+    /// End the old password or key, and disconnect the programs that still use it
+    #[arg(long, conflicts_with_all = ["peer", "nkey", "out", "at"])]
+    pub(crate) finish: bool,
+    /// Use this existing key, as printed by `sinew key show`
+    #[arg(long, value_name = "KEY", conflicts_with_all = ["nkey", "out"])]
+    pub(crate) peer: Option<PeerId>,
+    /// Use this public NATS user key
+    #[arg(long, value_name = "KEY", conflicts_with = "out", value_parser = Credential::parse_nkey)]
+    pub(crate) nkey: Option<Credential>,
+    /// Where to write the new identity, or - for standard output [default: NAME.new.id]
+    #[arg(long, value_name = "FILE")]
+    pub(crate) out: Option<PathBuf>,
+    /// Nodes to name in the identity [default: those in the realm key's file]
     #[arg(long, value_name = "HOSTS", value_delimiter = ',')]
     pub(crate) at: Vec<String>,
 }

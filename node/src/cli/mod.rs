@@ -28,7 +28,7 @@ use clap_complete::Shell;
 
 pub(crate) use self::access::{
     AccessCommand, AclCheck, AclCommand, Grant, HostFlags, NewInvite, NewRealm, OperatorFlags, RealmCommand, Recover,
-    RuleFlags, Side,
+    Rotate, RuleFlags, Side,
 };
 pub(crate) use self::bench::{
     Bench, BenchCall, BenchFill, BenchPublish, BenchRead, BenchServe, BenchSubscribe, Filling, Reading,
@@ -64,9 +64,9 @@ Commands:
   stream   store and replay messages     grant    admit a client
   kv       read and write keys           revoke   shut out a client or node
   queue    share jobs among workers      acl      check and edit permissions
-  also:  forward  req  invite  role  key  context  config  healthcheck  check
-         drain  forget  lock  object  uplinks  import  bench  completions
-         man  version  help
+  also:  forward  req  invite  role  rotate  key  context  config  healthcheck
+         check  drain  forget  lock  object  uplinks  import  bench
+         completions  man  version  help
 
 Options: --server URL  --context NAME  --realm REALM  --identity FILE  --json
          --login USER:PASSWORD|TOKEN  --token-file FILE  --pin PIN  --quiet

@@ -135,7 +135,8 @@ impl Operator {
         let changes = Diff::new(&current.list().diff(&next));
 
         // A revocation that is repeated changes nothing, and must still tell whether all nodes have it.
-        let takes_rights = edit.action.starts_with("revoke") || current.list().loses_rights_in(&next);
+        let is_ending = edit.action.starts_with("revoke") || edit.action.ends_with(" --finish");
+        let takes_rights = is_ending || current.list().loses_rights_in(&next);
         let outcome_of = if takes_rights { Outcome::new } else { Outcome::of_addition };
 
         if edit.merges.is_empty() && next.to_string() == current.list().to_string() {
@@ -236,6 +237,11 @@ impl Operator {
 
     fn answering(&self) -> impl Iterator<Item = &NodeReport> {
         self.session.nodes().iter().filter(|node| node.state == NodeState::Answered && node.joined)
+    }
+
+    /// Fails if the commit would refuse the edit because of the nodes.
+    pub(crate) fn check_edit(&self, edit: &Edit) -> Result<()> {
+        self.check_nodes(&self.sign(edit)?)
     }
 
     /// Refuses a list that no node could undo, or that some node could not read.

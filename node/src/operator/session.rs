@@ -7,7 +7,7 @@ use anyhow::{Context, Result, anyhow};
 use futures::{StreamExt, stream};
 use sinew_access::report::{AccessError, NodeReport, NodeState};
 use sinew_access::{
-    Access, Certificate, Client, Credential, Entry, Head, List, NodeAdmission, Realm, SignedList, Spread, Version,
+    Access, Certificate, Credential, Entry, Head, List, NodeAdmission, Realm, SignedList, Spread, Version,
 };
 use sinew_client::PeerId;
 use sinew_link::{Address, Dialer, Identity, LinkConfig};
@@ -223,8 +223,9 @@ impl Connector {
 
 /// Whether a server that has shown no certificate may get the list. Imported password hashes can be cracked offline.
 fn may_read(list: &List, server: PeerId) -> bool {
+    let is_imported = |credential| matches!(credential, Credential::Password(_));
     let has_password =
-        |entry: &Entry| matches!(entry, Entry::Client(_, Client { credential: Credential::Password(_), .. }));
+        |entry: &Entry| matches!(entry, Entry::Client(_, client) if client.credentials().any(is_imported));
     matches!(list.by_key(server), Some((_, Entry::Node(..)))) || !list.entries().any(|(_, entry)| has_password(entry))
 }
 

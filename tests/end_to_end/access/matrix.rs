@@ -119,7 +119,11 @@ async fn narrowing_withholds_queued_and_blocked_messages_without_a_reconnect() -
         }
         ensure!(ending.next().await.is_none() && guest.connection() == connection);
         denied(ending.end_reason().map_or(Ok(()), Err))?;
-        denied(Err::<(), _>(serving.ended().await))?;
+        while serving.is_announced() {
+            tokio::task::yield_now().await;
+        }
+        // It would ask again, and each refusal is counted.
+        drop(serving);
         plant.refused_once("guest", &["subscribe t.secret", "subscribe other", "serve job"]).await
     })
     .await

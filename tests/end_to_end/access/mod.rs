@@ -8,6 +8,7 @@ mod matrix;
 mod nodes;
 mod plant;
 mod private;
+mod rotation;
 mod saved_lists;
 mod services;
 mod shared_issuers;

@@ -52,7 +52,7 @@ impl Files {
 
         let rules = Rules::default().allow(Verb::Publish, "news")?;
         let credential = Credential::Key(app.peer_id());
-        let login = sinew_access::Client { credential, role: None, rules, plain: false, user: None };
+        let login = sinew_access::Client { credential, rotation: None, role: None, rules, plain: false, user: None };
         let list: List = "version = 0\nrealm = 'plant'\n".parse()?;
         let list = list.add_invite(&"nodes".parse()?, secret.public(), &InviteScope::Nodes, None)?;
         let list = list.grant(&"app".parse()?, &login)?;

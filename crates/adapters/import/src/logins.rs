@@ -89,6 +89,7 @@ impl Logins {
                 Secret::Clear(password) => Credential::hash_password(password, seed()),
             };
             let client = Client {
+                rotation: None,
                 credential,
                 role: user.role.clone(),
                 rules: shorten(&user.rules, &mut parts, &mut list).map_err(failed)?,

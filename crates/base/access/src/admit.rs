@@ -147,7 +147,8 @@ impl Access {
     /// of a second.
     pub fn has_password(&self, user: &str) -> bool {
         let entry = self.signed().and_then(|signed| signed.list().by_user(user));
-        matches!(entry, Some(Entry::Client(_, client)) if matches!(client.credential, Credential::Password(_)))
+        let is_slow = |credential| matches!(credential, Credential::Password(_));
+        matches!(entry, Some(Entry::Client(_, client)) if client.credentials().any(is_slow))
     }
 
     /// The login for a token: `name.secret` if a client has that name, and otherwise the password of the user `token`.
@@ -274,6 +275,19 @@ impl Access {
         )
     }
 
+    /// Admits the MQTT session of a client that has disconnected. The session belongs to the login, so it stays when the
+    /// operator ends the password or nkey that the client has used. `None` for other kinds of login.
+    pub fn readmit_offline(&self, client: &Permissions, clock: Timestamp) -> Option<Arc<Permissions>> {
+        let Claim::Proven(id, _) = client.claim else { return None };
+        // An open list admits a client whose credential is not valid. It has no login.
+        if client.open && client.id != Some(id) {
+            return None;
+        }
+
+        let permissions = self.judge(Claim::Saved(id), client.client_id.as_deref(), client.origin, clock);
+        Some(Arc::new(permissions.on(client.listener)))
+    }
+
     /// Admits a connected client by a newer token. The caller has checked that it is of the same login.
     pub fn renew(
         &self,
@@ -336,11 +350,22 @@ impl Access {
                 return Ok(permissions(Grant::Everything, Some(id)));
             }
             match list.by_key(id) {
-                Some((line, Entry::Client(name, client))) if client.credential == credential => {
+                Some((_, Entry::Client(name, client)))
+                    if client.rotation.is_some() && client.ids(name).into_iter().any(|id| self.is_revoked(id)) =>
+                {
+                    return Err(Refusal::Revoked);
+                }
+                Some((line, Entry::Client(name, client)))
+                    if matches!(claim, Claim::Saved(_)) || client.credentials().any(|valid| valid == credential) =>
+                {
                     if origin == Origin::Plaintext && !client.plain {
                         return Err(Refusal::Plaintext(line));
                     }
-                    return Ok(permissions(grant(list, line, Holder::of_line(name, client), client_id)?, Some(id)));
+                    let grant = grant(list, line, Holder::of_line(name, client), client_id)?;
+                    return Ok(permissions(grant, Some(client.id(name))));
+                }
+                Some((_, Entry::Client(_, client))) if client.credential.is_like(&credential) => {
+                    return Err(Refusal::Replaced);
                 }
                 Some((_, Entry::Client(..))) => return Err(Refusal::WrongLogin),
                 Some((line, Entry::Unknown { .. })) => return Err(Refusal::UnknownField(line)),

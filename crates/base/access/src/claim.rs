@@ -23,9 +23,9 @@ pub(crate) enum Claim {
         certificate: Box<Certificate>,
         verified: bool,
     },
-    /// A secret, password or nkey that the client has proven to hold, and its id.
+    /// A secret, password or nkey that the client has proven to hold, and the id of its login.
     Proven(PeerId, Box<Credential>),
-    /// The id of such a credential, which has no line so far.
+    /// The id of a login whose client is away. It outlasts the credential that the client has used.
     Saved(PeerId),
     /// A user and password that match no line so far.
     Unmatched(Box<str>, Box<str>),
@@ -66,18 +66,19 @@ impl Claim {
         }
     }
 
-    /// Replaces a user and password, or a saved id, by the credential of their line, if they match it.
+    /// Replaces a user and password by the credential of their line, if they match it. An nkey gets its login's id.
     pub(crate) fn resolve(&mut self, list: &List) {
-        if let Self::Saved(id) = *self
-            && let Some((_, Entry::Client(_, client))) = list.by_key(id)
+        if let Self::Proven(id, credential) = self
+            && let Some((_, Entry::Client(name, client))) = list.by_key(*id)
+            && client.credentials().any(|valid| valid == **credential)
         {
-            *self = Self::Proven(id, Box::new(client.credential));
+            *id = client.id(name);
         }
         if let Self::Unmatched(user, secret) = self
             && let Some(Entry::Client(name, client)) = list.by_user(user)
-            && client.credential.matches(secret)
+            && let Some(credential) = client.credentials().find(|credential| credential.matches(secret))
         {
-            *self = Self::Proven(client.credential.id(name), Box::new(client.credential));
+            *self = Self::Proven(client.id(name), Box::new(credential));
         }
     }
 
@@ -101,7 +102,7 @@ impl Claim {
         match self {
             Self::Proven(id, credential) => Some((*id, **credential)),
             Self::Tls(login) => Some((tls_id(login), Credential::tls(login))),
-            // Only a revocation can match it.
+            // Only its id counts.
             Self::Saved(id) => Some((*id, Credential::Nkey(*id))),
             // A revoked secret has no line, but is still recognized by its id.
             Self::Unmatched(user, secret) => {

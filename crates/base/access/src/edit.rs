@@ -15,6 +15,8 @@ impl Client {
     /// The client's line in a list.
     pub fn line(&self, name: &Name) -> String {
         let mut fields = vec![self.credential.to_string()];
+        fields.extend(self.previous().map(|previous| format!("previous = {{ {previous} }}")));
+        fields.extend(self.rotation.iter().map(|rotation| format!("login_id = \"{}\"", rotation.login_id)));
         fields.extend(self.user.as_deref().map(|user| format!("user = {}", toml::Value::from(user))));
         fields.extend(self.role.iter().map(|role| format!("role = \"{role}\"")));
         fields.extend(self.rules.fields());
@@ -25,7 +27,7 @@ impl Client {
 
 impl List {
     /// Adds a client, or replaces its permissions and password. Fails if the credential is revoked, or would replace a
-    /// key or another kind of login.
+    /// key or another kind of login. A client whose credential stays also keeps its [`Client::rotation`].
     pub fn grant(&self, name: &Name, client: &Client) -> Result<Self, Error> {
         self.grant_all(&[(name.clone(), client.clone())])
     }
@@ -35,12 +37,16 @@ impl List {
         let mut lines = self.lines.clone();
         for (name, client) in clients {
             let id = format!("clients.{name}");
-            let had_password =
-                matches!(self.get(&id), Some((_, Entry::Client(_, old))) if old.credential.is_password());
-            if had_password && client.credential.is_password() {
-                self.check_not_revoked(client.credential.id(name))?;
-            } else {
-                self.check_key(&id, client.credential.id(name))?;
+            let mut client = client.clone();
+            self.check_not_revoked(client.credential.id(name))?;
+            match self.get(&id) {
+                Some((_, Entry::Client(_, old))) if old.credential == client.credential => {
+                    client.rotation.clone_from(&old.rotation);
+                }
+                Some((_, Entry::Client(_, old))) if old.credential.is_password() && client.credential.is_password() => {
+                }
+                Some((_, Entry::Client(_, old))) if old.rotation.is_some() => return Err(has_other_key(&id)),
+                _ => self.check_key(&id, client.credential.id(name))?,
             }
             put(&mut lines, Line::parse(&(client.line(name) + self.comment(&id)))?);
         }
@@ -128,7 +134,8 @@ impl List {
                 let of_invite = self.invite_for(name).map(|_| Revoked::Name(name.clone()));
                 let login = client.user.as_deref().unwrap_or_else(|| name.as_str());
                 let of_tls = self.tls_issuer().map(|_| Revoked::Key(tls_id(login)));
-                self.add_revocations([subject].into_iter().chain(of_invite).chain(of_tls), at)
+                let own = client.ids(name).into_iter().map(Revoked::Key);
+                self.add_revocations(own.chain(of_invite).chain(of_tls), at)
             }
             _ => self.add_revocations([subject], at),
         }
@@ -178,7 +185,7 @@ impl List {
                 lines.push(line.clone());
             }
         }
-        lines.retain(|line| line.entry.key().is_none_or(|key| !revoked.contains(&Revoked::Key(key))));
+        lines.retain(|line| line.entry.keys().into_iter().all(|key| !revoked.contains(&Revoked::Key(key))));
         Self::from_lines(lines)
     }
 
@@ -187,7 +194,13 @@ impl List {
         self.set(id, &format!("{{ {fields} }}"))
     }
 
-    fn check_not_revoked(&self, key: PeerId) -> Result<(), Error> {
+    pub(crate) fn set_client(&self, name: &Name, client: &Client) -> Result<Self, Error> {
+        let mut lines = self.lines.clone();
+        put(&mut lines, Line::parse(&(client.line(name) + self.comment(&format!("clients.{name}"))))?);
+        Self::from_lines(lines)
+    }
+
+    pub(crate) fn check_not_revoked(&self, key: PeerId) -> Result<(), Error> {
         ensure!(!self.revoked.contains(&Revoked::Key(key)), "{key} is revoked permanently: use a new key");
         Ok(())
     }
@@ -195,8 +208,7 @@ impl List {
     fn check_key(&self, id: &str, key: PeerId) -> Result<(), Error> {
         self.check_not_revoked(key)?;
         let same_key = self.get(id).is_none_or(|(_, old)| old.key() == Some(key));
-        ensure!(same_key, "{id} exists with another key or login: choose another name, or first run sinew revoke {id}");
-        Ok(())
+        if same_key { Ok(()) } else { Err(has_other_key(id)) }
     }
 
     fn comment(&self, id: &str) -> &str {
@@ -213,6 +225,10 @@ impl List {
     pub(crate) fn without(&self, remove: impl Fn(&Line) -> bool) -> Result<Self, Error> {
         Self::from_lines(self.lines.iter().filter(|line| !remove(line)).cloned().collect())
     }
+}
+
+fn has_other_key(id: &str) -> Error {
+    invalid!("{id} exists with another key or login: choose another name, or first run sinew revoke {id}")
 }
 
 /// Replaces the line with the same id, or inserts `new` after the last line of its section, or at the end.

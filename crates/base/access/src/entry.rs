@@ -35,6 +35,45 @@ pub struct Client {
     pub plain: bool,
     /// The user name for a secret, password or TLS certificate, if it differs from the name of the line.
     pub user: Option<String>,
+    /// `None` while the login has its first credential.
+    pub rotation: Option<Box<Rotation>>,
+}
+
+/// What a login keeps from its earlier credentials.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Rotation {
+    /// The [id](Credential::id) of its first credential. Sessions and retained values are stored under it.
+    pub login_id: PeerId,
+    /// The old credential, until the operator ends it.
+    pub previous: Option<Credential>,
+}
+
+impl Client {
+    /// The id under which the client publishes, with any of its credentials.
+    pub fn id(&self, name: &Name) -> PeerId {
+        self.rotation.as_ref().map_or_else(|| self.credential.id(name), |rotation| rotation.login_id)
+    }
+
+    /// The old credential, if it is still valid.
+    pub fn previous(&self) -> Option<Credential> {
+        self.rotation.as_ref()?.previous
+    }
+
+    /// The valid credentials, the newest first.
+    pub fn credentials(&self) -> impl Iterator<Item = Credential> + use<> {
+        std::iter::once(self.credential).chain(self.previous())
+    }
+
+    /// Its id and those of its credentials, each once.
+    pub(crate) fn ids(&self, name: &Name) -> Vec<PeerId> {
+        let mut ids = vec![self.id(name)];
+        if self.rotation.is_some() {
+            for id in self.credentials().map(|credential| credential.id(name)) {
+                ids.extend((!ids.contains(&id)).then_some(id));
+            }
+        }
+        ids
+    }
 }
 
 /// What an invite certifies. Never both kinds, because a device could then join as a node.
@@ -119,9 +158,17 @@ impl Entry {
     pub fn key(&self) -> Option<PeerId> {
         match self {
             Self::Node(_, key) | Self::Invite(_, key, ..) => Some(*key),
-            Self::Client(name, client) => Some(client.credential.id(name)),
+            Self::Client(name, client) => Some(client.id(name)),
             Self::Unknown { key, .. } => *key,
             _ => None,
+        }
+    }
+
+    /// [`Self::key`], and the ids of a client's credentials. A revocation of any of them ends the line.
+    pub(crate) fn keys(&self) -> Vec<PeerId> {
+        match self {
+            Self::Client(name, client) => client.ids(name),
+            _ => self.key().into_iter().collect(),
         }
     }
 }
@@ -222,6 +269,7 @@ fn parse_named(section: &str, name: &str, value: &Value) -> Result<Entry, Error>
         "clients" => {
             let user = fields.take("user", "a string in quotes", owned_string)?;
             let credential = fields.credential(user.as_deref().unwrap_or_else(|| name.as_str()))?;
+            let rotation = fields.rotation(credential)?;
             let rules = fields.rules()?;
             let (role, plain) = (fields.string("role", str::parse)?, fields.flag("plain")?);
             ensure!(
@@ -233,8 +281,8 @@ fn parse_named(section: &str, name: &str, value: &Value) -> Result<Entry, Error>
                 "user applies only to a secret or password"
             );
             let key = credential.map(|credential| credential.id(&name));
-            let entry =
-                credential.map(|credential| Entry::Client(name, Client { credential, role, rules, plain, user }));
+            let entry = credential
+                .map(|credential| Entry::Client(name, Client { credential, role, rules, plain, user, rotation }));
             (key, entry.ok_or("a client needs a key, secret, password or nkey"))
         }
         "issuers" => {
@@ -305,6 +353,26 @@ impl Fields {
             "a client has only one of key, secret, password, bcrypt, nkey and tls"
         );
         Ok(given.into_iter().flatten().next())
+    }
+
+    fn rotation(&mut self, current: Option<Credential>) -> Result<Option<Box<Rotation>>, Error> {
+        let mut inner =
+            self.take("previous", "a table, like { key = \"...\" }", inner_fields)?.unwrap_or(Self(Table::new()));
+        let previous = inner.credential("")?;
+        self.restore("previous", inner);
+
+        let Some(login_id) = self.string("login_id", parse_key)? else {
+            ensure!(previous.is_none(), "previous needs a login_id; `sinew rotate` writes both");
+            return Ok(None);
+        };
+        if let Some(current) = current {
+            ensure!(!matches!(current, Credential::Tls(_)), "login_id does not apply to tls");
+            ensure!(
+                previous.is_none_or(|previous| previous.is_like(&current)),
+                "previous must be the same kind of login: two keys, two nkeys or two passwords"
+            );
+        }
+        Ok(Some(Box::new(Rotation { login_id, previous })))
     }
 
     fn issuer(&mut self) -> Result<Option<Issuer>, Error> {

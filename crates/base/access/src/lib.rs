@@ -21,7 +21,7 @@
 //! // The operator creates a realm with one client.
 //! let key = RecoveryCode::from_seed(seed1).realm_key("plant", 1, seed2)?;
 //! let rules = Rules::default().allow(Verb::Publish, "sensors.{name}.>")?;
-//! let client = Client { credential: Credential::Key(device), role: None, rules, plain: false, user: None };
+//! let client = Client { credential: Credential::Key(device), role: None, rules, plain: false, user: None, rotation: None };
 //! let list = List::new(key.realm()).grant(&"hall".parse()?, &client)?;
 //! let signed = key.sign_first(&list, &Note::new("anna@laptop", now, "realm new"))?;
 //!
@@ -71,6 +71,7 @@ mod realm;
 mod refusal;
 pub mod report;
 pub mod request;
+mod rotate;
 mod rules;
 mod shared_issuers;
 mod signed;
@@ -86,7 +87,7 @@ mod verifier;
 pub use admit::{Access, NodeAdmission, Who};
 pub use certificate::Certificate;
 pub use crypto::SecretKey;
-pub use entry::{Client, Entry, InviteScope, Revoked};
+pub use entry::{Client, Entry, InviteScope, Revoked, Rotation};
 pub use error::Error;
 pub use head::{Head, Note, Version};
 pub use invite::Invite;
@@ -158,6 +159,8 @@ pub const FIELDS: &[&str] = &[
     "fill",
     "claimed",
     "audience_claim",
+    "login_id",
+    "previous",
 ];
 
 /// Maximum size of a list in bytes, with LF line endings. Revocations have a separate allowance of the same size.

@@ -30,6 +30,7 @@ pub(crate) const LOCAL_ROLE: &str = "local";
 /// nodes.host1 = { key = "12D3KooW..." }
 /// clients.hall = { key = "12D3KooW...", role = "sensor", call = ["time"] }
 /// clients.plug = { secret = "sha256:...", role = "sensor", plain = true }
+/// clients.pump = { key = "12D3KooW...", previous = { key = "12D3KooW..." }, login_id = "12D3KooW...", role = "sensor" }
 /// clients.clock = { nkey = "U...", serve = ["time"] }
 /// invites.web = { key = "12D3KooW...", nodes = true, until = 2026-12-19T17:40:00Z }
 /// invites.devices = { key = "12D3KooW...", role = "sensor" }
@@ -71,7 +72,7 @@ impl List {
             if let Some(first) = ids.insert(line.id.clone(), number) {
                 return Err(invalid!("{} is already defined on line {first}", line.id).at(number));
             }
-            if let Some(first) = line.entry.key().and_then(|key| keys.insert(key, number)) {
+            if let Some(first) = line.entry.keys().into_iter().find_map(|key| keys.insert(key, number)) {
                 return Err(invalid!("line {first} has the same key; each entry needs its own").at(number));
             }
             match &line.entry {

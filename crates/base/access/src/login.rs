@@ -180,6 +180,11 @@ impl Credential {
         matches!(self, Self::Secret(_) | Self::Password(_))
     }
 
+    /// Whether a client presents both in the same way.
+    pub(crate) fn is_like(&self, other: &Self) -> bool {
+        (self.is_password() && other.is_password()) || std::mem::discriminant(self) == std::mem::discriminant(other)
+    }
+
     pub(crate) fn matches(&self, secret: &str) -> bool {
         match self {
             Self::Password(hash) => hash.matches(secret),

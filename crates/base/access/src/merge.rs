@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use crate::edit::put;
-use crate::entry::{Client, Entry, Line};
+use crate::entry::{Entry, Line};
 use crate::error::Error;
 use crate::list::List;
 use crate::rules::{Effect, Rule, Rules};
@@ -99,10 +99,11 @@ fn only_adds(before: &Entry, after: &Entry) -> bool {
             (old_key, old_scope) == (key, scope) && lasts_as_long(old, new)
         }
         (Entry::Role(_, old, was_plain), Entry::Role(_, new, is_plain)) => was_plain <= is_plain && widens(old, new),
-        (Entry::Client(_, old), Entry::Client(_, Client { credential, role, rules, plain, user })) => {
-            (&old.credential, &old.role, &old.user) == (credential, role, user)
-                && old.plain <= *plain
-                && widens(&old.rules, rules)
+        (Entry::Client(name, old), Entry::Client(_, new)) => {
+            (old.id(name), &old.role, &old.user) == (new.id(name), &new.role, &new.user)
+                && old.credentials().all(|credential| new.credentials().any(|kept| kept == credential))
+                && old.plain <= new.plain
+                && widens(&old.rules, &new.rules)
         }
         _ => false,
     }

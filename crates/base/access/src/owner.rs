@@ -51,10 +51,10 @@ impl Access {
     /// Like [`Self::owner`], for a client of which only the id is known. `None` unless it has a line.
     pub fn listed_owner(&self, id: PeerId) -> Option<ScheduleOwner> {
         let list = self.signed()?.list();
-        let (_, Entry::Client(name, _)) = list.by_key(id)? else { return None };
+        let (_, Entry::Client(name, client)) = list.by_key(id)? else { return None };
 
         let rate = list.grant_of(name, ClientId::Any).ok().as_ref().and_then(rate_of);
-        Some(ScheduleOwner { name: name.to_string(), kind: self.line_kind(name), ids: vec![id], rate })
+        Some(ScheduleOwner { name: name.to_string(), kind: self.line_kind(name), ids: vec![client.id(name)], rate })
     }
 
     /// What has first revoked the owner, if anything has. The expiry of a token or certificate is no revocation.

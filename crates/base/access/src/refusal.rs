@@ -40,6 +40,9 @@ pub enum Refusal {
     /// The secret or nkey is missing or wrong. Does not reveal whether the name exists.
     #[error("the login is missing or wrong")]
     WrongLogin,
+    /// The login has a new password or key, and the operator has ended this one.
+    #[error("this password or key has been replaced; use the new one")]
+    Replaced,
     /// The login came without TLS, and the line with this number does not allow that.
     #[error("connect with TLS, or have the operator add plain = true to line {0}")]
     Plaintext(usize),

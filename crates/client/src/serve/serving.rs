@@ -71,7 +71,7 @@ impl Serving {
     /// Dropping the future withdraws the procedure, and ends its open calls.
     ///
     /// # Errors
-    /// The lease has [ended](Serving::ended), as after a change of the access list.
+    /// The lease has [ended](Serving::ended).
     #[doc(alias = "sigterm", alias = "graceful_shutdown")]
     pub async fn run(self) -> Result<(), AnnounceError> {
         self.procedure.set_stops_at_signal();

@@ -199,7 +199,7 @@ impl Announcement {
     }
 
     /// Waits until the lease has ended permanently: a node refused it after a reconnect, or the client is closed. A
-    /// refusal because of a limit does not end it; the client retries periodically.
+    /// refusal because of a limit or a lost permission does not end it; the client retries periodically.
     ///
     /// Cancel safe.
     pub async fn ended(&self) -> AnnounceError {

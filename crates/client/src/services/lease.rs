@@ -18,6 +18,9 @@ const TTL: (Duration, Duration) = (Duration::from_millis(100), Duration::from_se
 /// The shortest delay before retrying a temporarily refused lease.
 const MIN_RETRY: Duration = Duration::from_secs(1);
 
+/// The longest delay before a lease that has lost its permission is requested again.
+const MAX_DENIED_RETRY: Duration = Duration::from_secs(5);
+
 /// Returns a greater number each time, starting at 1. Only their order matters, so all clients of a process share them.
 pub(crate) fn next_version() -> u64 {
     static LAST: AtomicU64 = AtomicU64::new(0);
@@ -54,6 +57,8 @@ struct LeaseState {
     ttl: Duration,
     /// When to renew it, or to ask for it again.
     due: Option<Instant>,
+    /// The access list has refused it since its last grant.
+    is_denied: bool,
     /// The node slows updates down to the quota `rate`.
     is_paced: bool,
     /// The lease is paced, and the node has not answered since the last update.
@@ -75,6 +80,8 @@ pub(crate) enum AfterRefusal {
     RetryNow,
     /// The refusal is temporary.
     RetryLater,
+    /// It has just lost its permission. Emit an event, and ask again later: the operator may undo the change.
+    Denied,
     /// End a lease that was active, and emit an event.
     Lost,
 }
@@ -87,6 +94,7 @@ impl Lease {
             standing: Standing::new(answer),
             ttl: TTL.0,
             due: None,
+            is_denied: false,
             is_paced: false,
             is_updating: false,
             waiting: None,
@@ -207,6 +215,7 @@ impl Lease {
         self.end_update();
         let mut state = self.state.lock();
         if state.standing.resolve(Ok(())) != Phase::Ended {
+            state.is_denied = false;
             state.ttl = ttl.clamp(TTL.0, TTL.1);
             state.due = Some(now + state.ttl / 3);
         }
@@ -227,6 +236,11 @@ impl Lease {
             // A node that was paused refuses each of the renewals that have queued up meanwhile.
             Phase::Resuming if matches!(refusal, Refusal::Lease(..)) => (AfterRefusal::RetryLater, Some(retry_at)),
             Phase::Active | Phase::Resuming if temporary => (AfterRefusal::RetryLater, Some(retry_at)),
+            Phase::Active | Phase::Resuming if matches!(refusal, Refusal::Denied(_)) => {
+                let is_known = std::mem::replace(&mut state.is_denied, true);
+                let outcome = if is_known { AfterRefusal::RetryLater } else { AfterRefusal::Denied };
+                (outcome, Some(retry_at.min(now + MAX_DENIED_RETRY)))
+            }
             Phase::Asked => return AfterRefusal::Refused,
             _ => return AfterRefusal::Lost,
         };

@@ -109,6 +109,7 @@ impl Shared {
                     lease.request(state.features).iter().for_each(|frame| state.send_if_up(frame))
                 }
                 AfterRefusal::RetryLater => {}
+                AfterRefusal::Denied => return Some((lease, refusal)),
                 outcome @ (AfterRefusal::Refused | AfterRefusal::Lost) => {
                     lease.end(AnnounceError::Refused(refusal.clone()));
                     state.leases.remove(&number);

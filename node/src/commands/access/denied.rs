@@ -81,7 +81,10 @@ fn suggestions<'a>(list: &List, rows: impl Iterator<Item = &'a DeniedRow>) -> BT
             // Certificates and logins of other protocols get their permissions from a role.
             None if first.name.is_none() && first.protocol == "sinew" => {
                 let (credential, rules) = (Credential::Key(key), Rules::default());
-                (names.next()?.parse().ok()?, Client { credential, user: None, role: None, rules, plain: false })
+                (
+                    names.next()?.parse().ok()?,
+                    Client { credential, rotation: None, user: None, role: None, rules, plain: false },
+                )
             }
             _ => return None,
         };

@@ -1,16 +1,15 @@
 //! `sinew grant`.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use serde_json::{Value, json};
+use serde_json::json;
 use sinew_access::{Client, Credential, Entry, ImportedUser, InviteFile, List, Name, PasswordFile};
-use sinew_client::PeerId;
 use sinew_link::Identity;
 
 use super::invocation::Invocation;
-use super::rights;
 use super::role::{PERMISSION_FLAGS, allowed, reading_only, rules};
+use super::{new_login, rights};
 use crate::cli::Grant;
 use crate::exit::{Code, usage};
 use crate::operator::change::Operator;
@@ -53,7 +52,7 @@ fn client(grant: &Grant, credential: Credential, before: &List, name: &Name) -> 
     };
 
     let plain = grant.plain && !matches!(credential, Credential::Key(_));
-    Ok(Client { credential, user: None, role: grant.role.clone(), rules, plain })
+    Ok(Client { credential, rotation: None, user: None, role: grant.role.clone(), rules, plain })
 }
 
 async fn add_line(name: &Name, grant: &Grant, mut operator: Operator) -> Result<Code> {
@@ -89,15 +88,14 @@ async fn add_line(name: &Name, grant: &Grant, mut operator: Operator) -> Result<
     }
 
     let created = if let Some(secret) = secret {
-        let (user, token) = (line.user.as_deref().unwrap_or(name.as_str()), format!("{name}.{secret}"));
-        let text = format!("user      {user}\npassword  {secret}\ntoken     {token}");
-        Some((json!({ "name": name.as_str(), "secret": secret, "token": token }), text))
+        Some(new_login::password(name, line.user.as_deref(), &secret))
     } else if known.is_none() {
         let hosts = hosts_or(&grant.at, operator.file.client_hosts())?;
         let profile = profile(operator.file.key.realm(), operator.session.signed().head().version(), &hosts)?;
         let identity = identity.with_profile(profile);
         // Saved before the list changes, so that no line exists whose key is lost.
-        Some(save(name, &identity, grant, |old| operator.session.access().is_revoked(old))?)
+        let is_revoked = |old| operator.session.access().is_revoked(old);
+        Some(new_login::save(name, &identity, &identity_path(name, grant), true, is_revoked)?)
     } else {
         None
     };
@@ -125,7 +123,8 @@ fn certify(name: &Name, path: &Path, grant: &Grant, output: Output) -> Result<Co
     let mut profile = profile(invite.realm(), invite.version(), &hosts_or(&grant.at, invite.addresses())?)?;
     let certificate = invite.certify(name.clone(), identity.peer_id(), grant.duration.map(clock::after));
     profile.certificate = Some(certificate.to_string());
-    let (mut fields, text) = save(name, &identity.with_profile(profile), grant, |_| false)?;
+    let (mut fields, text) =
+        new_login::save(name, &identity.with_profile(profile), &identity_path(name, grant), false, |_| false)?;
     if let Some(until) = certificate.until.into_iter().chain(invite_until).min() {
         fields["until"] = json!(until.to_string());
         let cause = if Some(until) == invite_until { ", when its invite expires" } else { "" };
@@ -135,31 +134,8 @@ fn certify(name: &Name, path: &Path, grant: &Grant, output: Output) -> Result<Co
     Ok(Code::Ok)
 }
 
-/// Writes the identity file, and returns the command's result. Only the file of a revoked key is overwritten.
-fn save(
-    name: &Name,
-    identity: &Identity,
-    grant: &Grant,
-    is_revoked: impl Fn(PeerId) -> bool,
-) -> Result<(Value, String)> {
-    let path = grant.out.clone().unwrap_or_else(|| format!("{name}.id").into());
-    let (shown, key) = (path.display(), identity.peer_id().to_string());
-    if path == Path::new("-") {
-        let text = identity.reveal();
-        return Ok((json!({ "name": name.as_str(), "key": key, "identity": text }), text.trim_end().to_owned()));
-    }
-    match Identity::load(&path).map(|old| old.peer_id()) {
-        Ok(old) if is_revoked(old) => files::replace(&path, &identity.reveal())?,
-        Ok(old) if grant.invite.is_none() => {
-            return Err(usage(format!("{shown} exists: admit its key with --peer {old}, or choose a file with --out")));
-        }
-        _ if path.exists() => return Err(usage(format!("{shown} exists: choose another file with --out"))),
-        _ => files::create(&path, &identity.reveal())?,
-    }
-    let names_no_node = identity.profile().is_some_and(|profile| profile.servers.is_empty());
-    let server = if names_no_node { " --server quic://HOST" } else { "" };
-    let text = format!("wrote {shown}; keep it secret, and connect with --identity {shown}{server}");
-    Ok((json!({ "name": name.as_str(), "key": key, "file": path }), text))
+fn identity_path(name: &Name, grant: &Grant) -> PathBuf {
+    grant.out.clone().unwrap_or_else(|| format!("{name}.id").into())
 }
 
 async fn import(path: &Path, grant: &Grant, mut operator: Operator) -> Result<Code> {

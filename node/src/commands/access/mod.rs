@@ -9,11 +9,13 @@ mod inspect;
 pub(super) mod invite;
 mod invocation;
 mod join;
+mod new_login;
 mod paused;
 mod recover;
 mod revoke;
 mod rights;
 mod role;
+mod rotate;
 mod status;
 
 use anyhow::Result;
@@ -33,6 +35,7 @@ pub(super) async fn run(command: AccessCommand, common: Common, output: Output) 
         AccessCommand::Invite { invite, operator } => invite::run(invite, &with(operator)).await,
         AccessCommand::Grant { grant, operator } => grant::run(&grant, &with(operator)).await,
         AccessCommand::Role { name, rules, plain, operator } => role::run(&name, &rules, plain, &with(operator)).await,
+        AccessCommand::Rotate { rotate, operator } => rotate::run(&rotate, with(operator).operator().await?).await,
         AccessCommand::Revoke { target, keep, operator } => {
             revoke::run(&target, &keep, with(operator).operator().await?).await
         }

@@ -85,6 +85,10 @@ impl ClientSession {
 
     /// Frees the client's slot. The subscriptions stay.
     pub(crate) fn detach(&mut self) {
+        if self.presence.admission.go_offline() {
+            self.context.pubsub.permit_changed();
+        }
+
         self.presence.replace(None);
         self.shrink();
     }

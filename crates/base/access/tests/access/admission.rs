@@ -243,7 +243,14 @@ fn secrets_need_tls_unless_the_line_says_plain() {
     let login = Login::token(&token);
     assert!(!format!("{login:?}").contains(&secret));
     for plain in [false, true] {
-        let client = Client { credential, role: Some(name("sensor")), rules: Rules::default(), plain, user: None };
+        let client = Client {
+            credential,
+            rotation: None,
+            role: Some(name("sensor")),
+            rules: Rules::default(),
+            plain,
+            user: None,
+        };
         change(&mut node, |list| list.grant(&name("plug"), &client));
         let admitted =
             [Loopback, Encrypted, Plaintext].map(|origin| node.access().admit(&login, origin, at(0)).is_ok());

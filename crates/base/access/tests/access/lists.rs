@@ -61,6 +61,7 @@ fn edits_keep_comments_and_order() -> Result<(), Error> {
     let old = list("# roles\nroles.r = { call = ['#'] }  # why\n\nclients.a = { key = '@1' } # stolen\n# end");
     let rules = Rules::default().deny(Verb::Call, "x.y")?.allow(Verb::Call, "x.>")?;
     let client = |n| Client {
+        rotation: None,
         user: None,
         credential: Credential::Key(key(n)),
         role: Some(name("r")),

@@ -105,7 +105,8 @@ fn a_replaced_password_disconnects_its_clients() {
         node(&format!("roles.r = {{ call = ['a'] }}\nclients.a = {{ password = '{}', role = 'r' }}", HASHES[0]));
     let connected = node.access().admit(&Login::token("a.open sesame"), Encrypted, at(0)).unwrap();
     let (secret, credential) = Credential::generate_secret([1; 32]);
-    let client = Client { credential, role: Some(name("r")), rules: Rules::default(), plain: false, user: None };
+    let client =
+        Client { credential, rotation: None, role: Some(name("r")), rules: Rules::default(), plain: false, user: None };
     change(&mut node, |list| list.grant(&name("a"), &client));
     assert_eq!(node.access().readmit(&connected, at(0)).refusal(), Some(Refusal::WrongLogin));
     node.access().admit(&Login::Secret { name: "a", secret: &secret }, Encrypted, at(0)).unwrap();

@@ -13,6 +13,7 @@ mod operations;
 mod placeholders;
 mod properties;
 mod refusals;
+mod rotation;
 mod simulation;
 #[path = "../../../../../tests/harness/size.rs"]
 mod size;

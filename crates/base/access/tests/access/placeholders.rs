@@ -15,7 +15,7 @@ fn rules(allowed: &[&str], denied: &[&str]) -> Rules {
 
 fn client(user: &str, rules: Rules) -> Client {
     let (_, credential) = Credential::generate_secret([1; 32]);
-    Client { credential, role: None, rules, plain: false, user: Some(user.to_owned()) }
+    Client { credential, rotation: None, role: None, rules, plain: false, user: Some(user.to_owned()) }
 }
 
 fn log_in(user: &str, id: Option<&str>, rules: Rules) -> (Spread, Arc<Permissions>) {

@@ -227,7 +227,6 @@ async fn services_are_announced_again_after_a_reconnect() {
 
 #[tokio::test]
 async fn a_node_that_refuses_after_a_reconnect_for_good_ends_it() {
-    refusal_ends_the_lease(Refusal::Denied("not here".to_owned())).await;
     refusal_ends_the_lease(Refusal::Limit { limit: Limit::LeaseTtl, allowed: 30_000 }).await;
 }
 

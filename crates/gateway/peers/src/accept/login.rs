@@ -44,8 +44,10 @@ pub(crate) async fn login(
 
     // The id of the login, not of the link, so that a revocation also covers what the client has published.
     let id = admission.permit().permissions().id().unwrap_or(greeting.peer);
-    // Only a client that has logged in with its key knows its id already.
-    if !matches!(login, Login::Key(..)) {
+    // A key is its own id, unless it has replaced another. A client of 0.1.7 with a key expects no such frame.
+    let has_new_key =
+        id != greeting.peer && hello.role == Role::Client && hello.features.contains(Features::RELEASE_0_2_0);
+    if has_new_key || !matches!(login, Login::Key(..)) {
         greeting.send(|out| encode_control(&Control::LoggedIn { id }, out)).await.map_err(|end| end.goodbye())?;
     }
 

@@ -70,6 +70,16 @@ impl Admission {
         client.permit.renew(after)
     }
 
+    /// Makes a session whose client has disconnected independent of the password that the client has used. Returns
+    /// whether the permissions differ.
+    pub fn go_offline(&self) -> bool {
+        let Registration { client, table, .. } = &*self.0;
+        let _updating = client.updating.lock();
+
+        let after = table.access.load().readmit_offline(&client.permit.permissions(), now());
+        after.is_some_and(|after| client.permit.renew(after))
+    }
+
     /// Counts a new session that outlives its connection.
     pub fn new_session(&self) -> Result<Option<Seat>, OverQuota> {
         self.seat(Quota::Sessions, rand::random(), Some(self.permit()))
