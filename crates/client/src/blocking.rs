@@ -180,10 +180,10 @@ impl Client {
         let state = (Arc::new(handler), Arc::new(tokio::sync::Semaphore::new(64)));
         let serving = self.as_async().serve(name).handler_with(state, |(handler, threads), request| async move {
             let (permit, span) = (threads.acquire_owned().await?, tracing::Span::current());
-            let running = tokio::task::spawn_blocking(move || {
+            let running = tokio::task::spawn_blocking(crate::trace::handling::carry(move || {
                 let _permit = permit;
                 span.in_scope(|| handler(request).map(R::into_response))
-            });
+            }));
             match running.await {
                 Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
                 joined => joined?,

@@ -13,7 +13,9 @@ use crate::client::Client;
 use crate::config::{Config, DEFAULT_MAX_CALLS, DEFAULT_MAX_IN_FLIGHT, Reconnect};
 use crate::defaults::{Defaults, Variables};
 use crate::dial::Connector;
+use crate::error::calls::{AppError, CallError};
 use crate::error::messages::ConnectError;
+use crate::hooks::{Done, Hooks, Incoming, NextCall, NextHandler, Outgoing};
 use crate::login::{Credentials, Login};
 use crate::own_host::this_host;
 use crate::reconnect::connect_and_spawn;
@@ -65,6 +67,7 @@ impl Client {
             config: Config {
                 login: None,
                 login_id: Arc::default(),
+                hooks: Hooks::default(),
                 compression: false,
                 connect_timeout: Duration::from_secs(5),
                 close_timeout: Duration::from_secs(5),
@@ -369,6 +372,54 @@ impl Builder {
         let connector = Connector { dialer: dialer.clone(), hello, trust, login, login_id, limit };
         let shared = connect_and_spawn(servers, connector, config).await?;
         Ok(Client::new(shared, dialer, credentials))
+    }
+
+    /// Runs `hook` around the handler of every call that this client serves, and of every job of its
+    /// [runners](crate::streams::Runner). Use it for logging, authorisation or an error tracker.
+    ///
+    /// ```no_run
+    /// # async fn example() -> Result<(), sinew_client::ConnectError> {
+    /// use sinew_client::{AppError, Client};
+    ///
+    /// let builder = Client::builder().wrap_handlers(async |incoming, next| {
+    ///     if incoming.name.starts_with("admin.") && incoming.login.as_deref() != Some("ops") {
+    ///         return Err(AppError::new(403, "only for ops"));
+    ///     }
+    ///     next.run().await.inspect_err(|error| eprintln!("{} has failed: {error}", incoming.name))
+    /// });
+    /// let client = builder.connect().await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// The hook's error is the call's or job's. Like the handler, the hook is dropped when its call or job ends early.
+    /// A second hook runs inside the first.
+    #[doc(alias = "middleware", alias = "layer", alias = "interceptor")]
+    pub fn wrap_handlers<F>(mut self, hook: impl Fn(Incoming, NextHandler) -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<Done, AppError>> + Send + 'static,
+    {
+        self.config.hooks.add_for_handlers(Arc::new(move |incoming, next| Box::pin(hook(incoming, next))));
+        self
+    }
+
+    /// Runs `hook` around every call that this client makes. The time in the hook counts towards the call's deadline.
+    /// A second hook runs inside the first.
+    ///
+    /// ```no_run
+    /// # async fn example() -> Result<(), sinew_client::ConnectError> {
+    /// let builder = sinew_client::Client::builder();
+    /// let client = builder.wrap_calls(async |call, next| next.run(call.header("tenant", "acme")?).await).connect().await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    #[doc(alias = "middleware", alias = "layer", alias = "interceptor")]
+    pub fn wrap_calls<F>(mut self, hook: impl Fn(Outgoing, NextCall) -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<Done, CallError>> + Send + 'static,
+    {
+        self.config.hooks.add_for_calls(Arc::new(move |call, next| Box::pin(hook(call, next))));
+        self
     }
 
     /// If the environment chooses the servers, it also fills in the realm and the identity.

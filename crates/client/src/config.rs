@@ -17,6 +17,7 @@ pub(crate) struct Config {
     pub(crate) login: Option<Arc<Login>>,
     /// What a node has last named as the id of the client's login.
     pub(crate) login_id: Arc<parking_lot::Mutex<Option<sinew_wire::PeerId>>>,
+    pub(crate) hooks: crate::hooks::Hooks,
     pub(crate) compression: bool,
     pub(crate) connect_timeout: Duration,
     pub(crate) close_timeout: Duration,

@@ -304,7 +304,10 @@ impl State {
             self.batch.close_run();
         }
         let first_seq = self.next_seq;
+        let trace = crate::trace::handling::current();
         for entry in publication.entries {
+            let headers = trace.as_ref().and_then(|trace| trace.added_to(entry.headers, self.limits.headers));
+            let entry = &headers.as_deref().map_or(*entry, |headers| Entry { headers, ..*entry });
             let len = entry.encoded_len();
             self.batch.append(publication.topic, publication.options, self.next_seq, entry);
             self.next_seq += 1;

@@ -191,8 +191,8 @@ impl CallBuilder {
     }
 
     /// Adds a W3C trace context. Nodes log it, and the provider reads it with
-    /// [`Request::traceparent`](crate::Request::traceparent). The SDK never adds one automatically, but a handler
-    /// can [pass on](CallBuilder::parent) the one that it has received.
+    /// [`Request::traceparent`](crate::Request::traceparent). Without it, a call that a handler makes has the
+    /// context that the handler has received.
     pub fn traceparent(self, context: impl AsRef<str>) -> Self {
         self.header(TRACEPARENT, context.as_ref())
     }
@@ -378,6 +378,7 @@ impl CallBuilder {
             options.answers = if options.endless { ENDLESS } else { options.answers.min(ENDLESS - 1) };
         }
 
+        options.inherits_trace = self.inherited.contains(&TRACEPARENT);
         let until = self.until();
         Ok(CallSpec { name: &self.name, key, headers: &self.headers, options, body, until, span: span(&self.name) })
     }

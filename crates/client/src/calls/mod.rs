@@ -17,6 +17,7 @@ pub(crate) mod transfer;
 pub(crate) mod turns;
 pub(crate) mod upload;
 pub(crate) mod window;
+mod wrapped;
 
 pub use builder::CallBuilder;
 pub use reply::Reply;

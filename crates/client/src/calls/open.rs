@@ -43,6 +43,8 @@ pub(crate) struct CallOptions {
     pub(crate) answers: u16,
     pub(crate) patient: bool,
     pub(crate) endless: bool,
+    /// Its `traceparent` is that of its parent, and not the application's choice.
+    pub(crate) inherits_trace: bool,
     /// With [`Flags::INSTANCE`], the number of that instance.
     pub(crate) target: u64,
     /// `None` for a window that grows.
@@ -63,6 +65,7 @@ impl Default for CallOptions {
             answers: 0,
             patient: false,
             endless: false,
+            inherits_trace: false,
             target: 0,
             window: None,
             deadline: None,
@@ -108,7 +111,7 @@ impl CallSpec<'_> {
     }
 
     /// Makes the call and waits for its result. Resends it after a lost link if that is safe.
-    pub(crate) async fn unary(&self, client: &Client) -> Result<Reply, CallError> {
+    pub(super) async fn send_unary(&self, client: &Client) -> Result<Reply, CallError> {
         let mut maybe_executed = false;
         let result = self.attempts(client, &mut maybe_executed).await;
         result.map_err(|error| of_all_attempts(error, maybe_executed))
@@ -190,7 +193,7 @@ impl CallSpec<'_> {
     }
 
     /// Opens a streaming call. A stream cannot be resent, so a patient one first waits until a lookup finds a provider.
-    pub(crate) async fn open_stream(&self, client: &Client) -> Result<Arc<OpenCall>, CallError> {
+    pub(super) async fn send_opening(&self, client: &Client) -> Result<Arc<OpenCall>, CallError> {
         if self.options.endless {
             let mut maybe_executed = false;
             let opened = self.open_endless(client, &mut maybe_executed).await;
@@ -390,7 +393,10 @@ impl OpenCall {
             Some(CallEnd::TimedOut) => Err(CallError::TimedOut { maybe_executed: true }),
             Some(CallEnd::Cancelled) | None => Err(CallError::Cancelled),
         };
-        result.inspect_err(|error| tracing::debug!(parent: &self.span, %error, "call failed"))
+        result.inspect_err(|error| {
+            tracing::debug!(parent: &self.span, %error, "call failed");
+            crate::trace::handling::note_failure(&self.procedure, error);
+        })
     }
 
     pub(crate) fn limit(&self) -> usize {

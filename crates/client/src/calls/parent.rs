@@ -4,13 +4,15 @@ use sinew_wire::{Headers, TRACEPARENT};
 
 use crate::calls::builder::CallBuilder;
 use crate::serve::request::Request;
+use crate::trace::context::TRACESTATE;
 
 /// The headers of a W3C trace context.
-const TRACE_HEADERS: [&str; 2] = [TRACEPARENT, "tracestate"];
+const TRACE_HEADERS: [&str; 2] = [TRACEPARENT, TRACESTATE];
 
 impl CallBuilder {
     /// Gives the call the deadline and the trace context of the request that a handler is serving. Without this
-    /// option, a nested call has the client's default deadline and no trace context.
+    /// option, a nested call has the client's default deadline. It gets the trace context by itself, unless it is made
+    /// in a task that the handler has spawned.
     ///
     /// ```no_run
     /// use sinew_client::{AppError, Client, Request};

@@ -9,6 +9,7 @@ use std::task::Poll;
 
 use bytes::Bytes;
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use sinew_wire::call::{Flags, MAX_CHUNK, Reply, Status, refused_body};
 use sinew_wire::{Headers, Limit, Refusal};
 use tokio::sync::oneshot;
@@ -17,6 +18,8 @@ use tokio::sync::oneshot::error::TryRecvError;
 use crate::calls::transfer::{ItemReader, ItemWriter, NextItem};
 use crate::clock::wait_for;
 use crate::error::calls::AppError;
+use crate::hooked;
+use crate::hooks::{HandlerHook, Incoming};
 use crate::serve::opening::{Opening, shortened};
 use crate::serve::procedure::{IncomingCall, Procedure, ProviderPipe, ServeEnd, Spawn};
 use crate::serve::reference::FailureReference;
@@ -24,13 +27,44 @@ use crate::serve::request::Request;
 use crate::serve::response::{IntoResponse, Response};
 use crate::serve::stopping::HANDLED_CALL;
 use crate::state::{Shared, State};
+use crate::trace::context::{Handled, Trace};
+use crate::trace::handling;
+use crate::trace::spans::HandlerSpan;
 
 /// The application error code for an oversized result. An application error is used because callers of every version
 /// read it as "executed".
 const TOO_LARGE: u16 = 413;
 
-/// Returns a function that spawns a worker task for `handler`.
+/// Returns a function that spawns a worker task for `handler`, inside the client's hook if it has one.
 pub(crate) fn spawner<F, Fut, R>(shared: &Arc<Shared>, name: &str, handler: F) -> Spawn
+where
+    F: Fn(Request) -> Fut + Send + Sync + 'static,
+    Fut: Future<Output = Result<R, AppError>> + Send + 'static,
+    R: IntoResponse + 'static,
+{
+    let Some(hook) = shared.config.hooks.handlers.clone() else { return plain_spawner(shared, name, handler) };
+    let boxed = move |request| handler(request).map(|result| result.map(R::into_response)).boxed();
+    hooked_spawner(shared, name, hook, Arc::new(boxed))
+}
+
+type BoxedHandler = Arc<dyn Fn(Request) -> BoxFuture<'static, Result<Response, AppError>> + Send + Sync>;
+
+fn hooked_spawner(shared: &Arc<Shared>, name: &str, hook: HandlerHook, handler: BoxedHandler) -> Spawn {
+    let procedure = name.to_owned();
+    plain_spawner(shared, name, move |request: Request| {
+        let incoming = Incoming {
+            name: procedure.clone(),
+            caller: Some(request.caller),
+            login: request.login.clone(),
+            body: request.body.clone(),
+            headers: Bytes::copy_from_slice(request.headers().as_bytes()),
+        };
+        let handler = Arc::clone(&handler);
+        hooked::run(Arc::clone(&hook), incoming, move || handler(request))
+    })
+}
+
+fn plain_spawner<F, Fut, R>(shared: &Arc<Shared>, name: &str, handler: F) -> Spawn
 where
     F: Fn(Request) -> Fut + Send + Sync + 'static,
     Fut: Future<Output = Result<R, AppError>> + Send + 'static,
@@ -168,11 +202,17 @@ where
         Err(done) => return done,
     };
     request.slot = slot;
-    let span = tracing::debug_span!("serve", procedure = name, caller = %request.caller);
-    let handling = async { handler(request).await.map(IntoResponse::into_response) };
-    let mut handling = pin!(AssertUnwindSafe(handling).catch_unwind());
+    let (trace, until) = (Trace::of(request.headers()), request.until);
+    let traced = HandlerSpan::start(Handled::Procedure(name), trace.as_ref());
+    let span = traced.in_scope(|| tracing::debug_span!("serve", procedure = name, caller = %request.caller));
+    let handling = async {
+        let result = handler(request).await.map(IntoResponse::into_response);
+        result.inspect_err(|error| handling::log_passed_on(name, Some(error.code), &error.body))
+    };
+    let mut handling = pin!(AssertUnwindSafe(handling::scope(trace, handling)).catch_unwind());
     let done = poll_fn(|cx| {
-        let polled = HANDLED_CALL.sync_scope(pipe.call, || span.in_scope(|| handling.as_mut().poll(cx)));
+        let polled =
+            HANDLED_CALL.sync_scope(pipe.call, || traced.in_scope(|| span.in_scope(|| handling.as_mut().poll(cx))));
         if let Poll::Ready(result) = polled {
             return Poll::Ready(match result {
                 Ok(Ok(response)) => Execution::Result(response),
@@ -183,6 +223,15 @@ where
         pipe.poll_ended(cx).map(|()| Execution::Stopped)
     })
     .await;
+
+    match &done {
+        Execution::Error(error) => traced.fail(|| shortened(&error.to_string()).to_owned()),
+        Execution::Panicked(text) => traced.fail(|| format!("the handler has panicked: {text}")),
+        Execution::Stopped if until.is_some_and(|until| until <= tokio::time::Instant::now()) => {
+            traced.fail(|| "the deadline has passed".to_owned());
+        }
+        _ => {}
+    }
 
     if hides_failures { done.without_unexpected_text(name) } else { done }
 }

@@ -48,7 +48,7 @@ pub struct Request {
     headers: Bytes,
     hides_failures: bool,
     /// `None` for an endless stream.
-    until: Option<tokio::time::Instant>,
+    pub(super) until: Option<tokio::time::Instant>,
     pipe: Arc<ProviderPipe>,
     /// Only for an endless stream of a procedure that accepts late.
     pub(crate) opening: Option<Opening>,

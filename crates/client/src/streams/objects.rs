@@ -232,10 +232,10 @@ impl Objects {
             let sent = clock::now();
             if receipts.is_empty() && quick < 2 {
                 // Only a chunk that is alone can be sent again without changing the order.
-                self.at_rate(|| publisher.send_durable(&chunk)).await?;
+                self.at_rate(|| publisher.send_chunk(&chunk)).await?;
                 quick = count_quick(quick, sent);
             } else {
-                receipts.push_back((sent, publisher.send_durable(&chunk).await?));
+                receipts.push_back((sent, publisher.send_chunk(&chunk).await?));
             }
             chunk.clear();
 

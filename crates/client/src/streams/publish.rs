@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::BytesMut;
 use sinew_connection::clock;
 use sinew_topic::validate_topic;
 use sinew_wire::entry::Entry;
@@ -16,6 +17,7 @@ use crate::error::messages::PublishError;
 use crate::outgoing::{DEFAULT_PRIORITY, RunOptions};
 use crate::publisher::{Publisher, check_entry, plain_entry};
 use crate::state::Shared;
+use crate::trace::handling;
 
 /// See [`Append`] for the meaning of each field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -93,7 +95,8 @@ impl<P: AsRef<[u8]> + Send + Sync> Draft<P> {
 
     pub(super) async fn store(&self, options: StoreOptions) -> Result<Receipt, StreamError> {
         let shared = self.client.shared();
-        let entry = self.stored_entry()?;
+        let mut headers = None;
+        let entry = shared.traced(self.stored_entry()?, &mut headers);
         let put = self.conditions.put(&self.topic, entry.headers)?;
         if put.is_none() {
             return shared.store(&self.topic, &entry, options).await;
@@ -114,12 +117,27 @@ impl Publisher {
     /// # Errors
     /// The message is invalid, the client is closed, or there was no room within the timeout.
     pub async fn send_durable(&self, payload: impl AsRef<[u8]> + Send) -> Result<Receipt, StreamError> {
-        let entry = plain_entry(payload.as_ref());
+        let mut headers = None;
+        let entry = self.client.shared().traced(plain_entry(payload.as_ref()), &mut headers);
         self.client.shared().store(&self.topic, &entry, StoreOptions::of(self.options)?).await
+    }
+
+    /// Like [`Publisher::send_durable`], for a part of an object. It gets no trace context.
+    pub(super) async fn send_chunk(&self, chunk: &[u8]) -> Result<Receipt, StreamError> {
+        self.client.shared().store(&self.topic, &plain_entry(chunk), StoreOptions::of(self.options)?).await
     }
 }
 
 impl Shared {
+    /// The entry with the current trace context. `buffer` holds its new headers.
+    #[inline]
+    pub(super) fn traced<'a>(&self, entry: Entry<'a>, buffer: &'a mut Option<BytesMut>) -> Entry<'a> {
+        let Some(trace) = handling::current() else { return entry };
+
+        *buffer = trace.added_to(entry.headers, self.state.lock().limits.for_streams().headers);
+        buffer.as_deref().map_or(entry, |headers| Entry { headers, ..entry })
+    }
+
     pub(super) fn check_message(&self, topic: &str, entry: &Entry<'_>) -> Result<(), PublishError> {
         validate_topic(topic)?;
         check_entry(entry, &self.state.lock().limits.for_streams())

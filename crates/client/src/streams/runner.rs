@@ -1,11 +1,13 @@
 //! Runs a handler for each job of a worker.
 
 use std::any::Any;
+use std::future::poll_fn;
 use std::panic::AssertUnwindSafe;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::{FutureExt, StreamExt};
 use sinew_wire::stream::Rejection;
 use tokio::time::{Sleep, sleep, timeout};
@@ -15,6 +17,12 @@ use super::handler::{Attempt, JobError, TimeLimit};
 use super::running::{Ended, Jobs, renewal_period};
 use super::worker::{Delivery, Worker};
 use crate::clock::deadline_in;
+use crate::error::calls::AppError;
+use crate::hooked::{self, HandlerFailure};
+use crate::hooks::{HandlerHook, Incoming};
+use crate::trace::context::{Handled, Trace};
+use crate::trace::handling;
+use crate::trace::spans::HandlerSpan;
 
 /// How long a runner that was stopped waits for the store to take its last results.
 const LAST_REPORTS_TIME: Duration = Duration::from_secs(30);
@@ -129,6 +137,7 @@ impl Runner {
         let Self { worker, concurrency, time_limit, backoff, max_jobs: mut jobs_left, mut on_end, spawns } = self;
         let handler = Arc::new(handler);
         let consumer = worker.consumer.clone();
+        let hook = consumer.client.shared().config.hooks.handlers.clone();
         let mut worker = Some(worker).filter(|_| jobs_left > 0);
         let mut jobs = Jobs::new(backoff, spawns);
         let mut stop = pin!(stop);
@@ -164,7 +173,7 @@ impl Runner {
                     Ok(delivery) => {
                         advance(renewal.as_mut(), renewal_period(delivery.ack_wait()));
                         if let Some(attempt) = jobs.hold(delivery) {
-                            jobs.start(execute(Arc::clone(&handler), attempt, time_limit));
+                            jobs.start(execute(Arc::clone(&handler), hook.clone(), attempt, time_limit));
                             jobs_left -= 1;
                             worker.take_if(|_| jobs_left == 0);
                         }
@@ -199,18 +208,59 @@ async fn next_of(worker: &mut Option<Worker>) -> Option<Result<Delivery, StreamE
     Some(delivery.ok_or_else(|| worker.end_reason().unwrap_or(StreamError::Closed)))
 }
 
-async fn execute<F>(handler: Arc<impl Fn(Attempt) -> F>, attempt: Attempt, time_limit: Option<Duration>) -> Ended
+async fn execute<F>(
+    handler: Arc<impl Fn(Attempt) -> F + Send + Sync + 'static>,
+    hook: Option<HandlerHook>,
+    attempt: Attempt,
+    time_limit: Option<Duration>,
+) -> Ended
 where
-    F: Future<Output = Result<(), JobError>>,
+    F: Future<Output = Result<(), JobError>> + Send + 'static,
 {
+    let (queue, trace) = (&attempt.consumer.stream, Trace::of(attempt.headers()));
+    let span = HandlerSpan::start(Handled::Queue(queue), trace.as_ref());
+    let handling = async {
+        let job = attempt.clone();
+        let result = match hook {
+            Some(hook) => Box::pin(hooked::run(hook, incoming(&job), move || handler(job))).await,
+            None => handler(job).await,
+        };
+        result.inspect_err(|error| handling::log_passed_on(queue, None, error.reason().as_bytes()))
+    };
+
     let limited = async {
-        let work = unless_lost(&attempt, handler(attempt.clone()));
+        let work = unless_lost(&attempt, async {
+            let mut handling = pin!(handling::scope(trace, handling));
+            poll_fn(|cx| span.in_scope(|| handling.as_mut().poll(cx))).await
+        });
         let Some(limit) = time_limit else { return work.await };
         timeout(limit, work).await.unwrap_or_else(|_| Err(TimeLimit(limit).into()))
     };
 
     let result = AssertUnwindSafe(limited).catch_unwind().await;
-    (attempt, result.map_or_else(|panic| Some(panic_error(&*panic)), Result::err))
+    let error = result.map_or_else(|panic| Some(panic_error(&*panic)), Result::err);
+    error.iter().for_each(|error| span.fail(|| error.reason()));
+    (attempt, error)
+}
+
+fn incoming(job: &Attempt) -> Incoming {
+    Incoming {
+        name: job.consumer.stream.clone(),
+        caller: None,
+        login: None,
+        body: Bytes::copy_from_slice(job.payload()),
+        headers: Bytes::copy_from_slice(job.headers().as_bytes()),
+    }
+}
+
+impl HandlerFailure for JobError {
+    fn shown(&self) -> AppError {
+        AppError::unexpected(self.reason())
+    }
+
+    fn of_hook(error: AppError) -> Self {
+        error.into()
+    }
 }
 
 async fn unless_lost(attempt: &Attempt, work: impl Future<Output = Result<(), JobError>>) -> Result<(), JobError> {

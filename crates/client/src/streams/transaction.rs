@@ -181,7 +181,9 @@ impl Transaction {
         draft: &Draft<P>,
         options: StoreOptions,
     ) -> Result<(), StreamError> {
-        self.add_part(&draft.topic, &draft.stored_entry()?, options, draft.conditions)
+        let mut headers = None;
+        let entry = self.client.shared().traced(draft.stored_entry()?, &mut headers);
+        self.add_part(&draft.topic, &entry, options, draft.conditions)
     }
 
     fn add_part(

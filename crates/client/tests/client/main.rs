@@ -5,6 +5,7 @@ mod calls;
 mod conveniences;
 mod embedded;
 mod endless;
+mod hooks;
 mod idioms;
 mod mesh;
 mod nested;
