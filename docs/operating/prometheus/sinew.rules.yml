@@ -324,6 +324,33 @@ groups:
           runbook: docs/operating/troubleshooting.md
           section: "A node is down or not ready"
 
+      # The caller's node counts a call, so these rules sum over all nodes. Errors of the application count too.
+      # A single failure of a rare call is no alert.
+      - alert: SinewProcedureFails
+        expr: |
+          sum by (job, procedure, version) (rate(sinew_procedure_calls_total{outcome!~"ok|cancelled"}[5m]))
+            / sum by (job, procedure, version) (rate(sinew_procedure_calls_total[5m])) > 0.05
+          and sum by (job, procedure, version) (increase(sinew_procedure_calls_total{outcome!~"ok|cancelled"}[5m])) >= 3
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.procedure }}{{ with $labels.version }}, version {{ . }}{{ end }}: {{ $value | humanizePercentage }} of the calls fail"
+          runbook: docs/operating/troubleshooting.md
+          section: "A procedure fails or is slow"
+
+      # It compares a procedure with its own past, because no one limit suits all procedures.
+      - alert: SinewProcedureSlow
+        expr: |
+          histogram_quantile(0.95, sum by (job, procedure, version, le) (rate(sinew_procedure_call_seconds_bucket[5m]))) > 0.25
+            > on (job, procedure) group_left
+          4 * histogram_quantile(0.95, sum by (job, procedure, le) (rate(sinew_procedure_call_seconds_bucket[1h] offset 30m)))
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.procedure }}{{ with $labels.version }}, version {{ . }}{{ end }}: calls take over four times as long as before"
+          runbook: docs/operating/troubleshooting.md
+          section: "A procedure fails or is slow"
+
   - name: sinew-store
     rules:
       - alert: SinewStoreNotWritable

@@ -375,6 +375,53 @@ tests:
               runbook: docs/operating/troubleshooting.md
               section: "A node is down or not ready"
 
+  - # a canary that fails among many good calls, a procedure without a version, cancelled calls, and rare failures
+    interval: 15s
+    input_series:
+      - { series: 'sinew_procedure_calls_total{job="sinew", instance="a", procedure="orders.create", version="1", outcome="ok"}', values: '0+1900x60' }
+      - { series: 'sinew_procedure_calls_total{job="sinew", instance="a", procedure="orders.create", version="1", outcome="application"}', values: '0+19x60' }
+      - { series: 'sinew_procedure_calls_total{job="sinew", instance="a", procedure="orders.create", version="2", outcome="ok"}', values: '0+90x60' }
+      - { series: 'sinew_procedure_calls_total{job="sinew", instance="b", procedure="orders.create", version="2", outcome="application"}', values: '0+10x60' }
+      - { series: 'sinew_procedure_calls_total{job="sinew", instance="a", procedure="mail.send", version="", outcome="no_provider"}', values: '0+15x60' }
+      - { series: 'sinew_procedure_calls_total{job="sinew", instance="a", procedure="logs.follow", version="", outcome="cancelled"}', values: '0+15x60' }
+      - { series: 'sinew_procedure_calls_total{job="sinew", instance="a", procedure="reports.make", version="", outcome="timed_out"}', values: '0+0.05x60' }
+    alert_rule_test:
+      - alertname: SinewProcedureFails
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: sinew, procedure: orders.create, version: "2" }
+            exp_annotations:
+              summary: "orders.create, version 2: 10% of the calls fail"
+              runbook: docs/operating/troubleshooting.md
+              section: "A procedure fails or is slow"
+          - exp_labels: { severity: warning, job: sinew, procedure: mail.send }
+            exp_annotations:
+              summary: "mail.send: 100% of the calls fail"
+              runbook: docs/operating/troubleshooting.md
+              section: "A procedure fails or is slow"
+
+  - # a new version that is slow, and a procedure that has always been slow
+    interval: 1m
+    input_series:
+      - { series: 'sinew_procedure_call_seconds_bucket{job="sinew", instance="a", procedure="orders.create", version="1", le="0.1"}', values: '0+100x120' }
+      - { series: 'sinew_procedure_call_seconds_bucket{job="sinew", instance="a", procedure="orders.create", version="1", le="2"}', values: '0+100x120' }
+      - { series: 'sinew_procedure_call_seconds_bucket{job="sinew", instance="a", procedure="orders.create", version="1", le="+Inf"}', values: '0+100x120' }
+      - { series: 'sinew_procedure_call_seconds_bucket{job="sinew", instance="a", procedure="orders.create", version="2", le="0.1"}', values: '_x100 0+0x20' }
+      - { series: 'sinew_procedure_call_seconds_bucket{job="sinew", instance="a", procedure="orders.create", version="2", le="2"}', values: '_x100 0+5x20' }
+      - { series: 'sinew_procedure_call_seconds_bucket{job="sinew", instance="a", procedure="orders.create", version="2", le="+Inf"}', values: '_x100 0+5x20' }
+      - { series: 'sinew_procedure_call_seconds_bucket{job="sinew", instance="a", procedure="reports.make", version="", le="0.1"}', values: '0+0x120' }
+      - { series: 'sinew_procedure_call_seconds_bucket{job="sinew", instance="a", procedure="reports.make", version="", le="2"}', values: '0+100x120' }
+      - { series: 'sinew_procedure_call_seconds_bucket{job="sinew", instance="a", procedure="reports.make", version="", le="+Inf"}', values: '0+100x120' }
+    alert_rule_test:
+      - alertname: SinewProcedureSlow
+        eval_time: 118m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: sinew, procedure: orders.create, version: "2" }
+            exp_annotations:
+              summary: "orders.create, version 2: calls take over four times as long as before"
+              runbook: docs/operating/troubleshooting.md
+              section: "A procedure fails or is slow"
+
   - # what makes nodes slow: a has too much to do, b a busy neighbour, c little memory, d is well
     interval: 15s
     input_series:

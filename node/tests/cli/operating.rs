@@ -277,8 +277,9 @@ fn unknown(text: &str, exported: &Exported) -> Vec<String> {
         let matchers = rest.strip_prefix('{').and_then(|rest| rest.split_once('}')).map_or("", |(inside, _)| inside);
         for matcher in matchers.split(',') {
             let Some((label, values)) = matcher.split_once(['=', '!']) else { continue };
-            // The buckets of a histogram are for the test of a rule to choose.
-            let Some(known) = labels.get(label.trim()).filter(|_| label.trim() != "le") else { continue };
+            // The buckets of a histogram, and the names that users give, are for the test of a rule to choose.
+            let is_free = ["le", "procedure", "version"].contains(&label.trim());
+            let Some(known) = labels.get(label.trim()).filter(|_| !is_free) else { continue };
             let values = values.trim_start_matches(['=', '~']).trim_matches('"').split('|');
             let strange = values.filter(|value| !known.contains(*value) && !value.starts_with('$'));
             unknown.extend(strange.map(|value| format!("{name}{{{}={value}}}", label.trim())));
@@ -367,6 +368,10 @@ async fn metrics_with(node: &Node, series: &str) -> Result<String> {
 async fn rules_dashboard_and_runbooks_name_only_what_a_node_exports() -> Result<()> {
     // With all that it may have. Nobody has to take the traces.
     let cluster = Cluster::joined(2, &["--set", "trace.otlp=http://127.0.0.1:9"]).await?;
+    // A procedure has series once it has been called.
+    let client = sinew_client::connect(cluster.nodes[0].url("quic")).await?;
+    let _serving = client.serve("a").handler(async |_| Ok(())).await?;
+    client.call("a", "").await?;
     let exported = exported(&metrics_with_a_leaf(&cluster.nodes[0]).await?);
     // Prose calls a histogram by its name, expressions by that of its samples.
     let histograms = exported.keys().filter_map(|name| name.strip_suffix("_bucket")).map(str::to_owned);
