@@ -277,6 +277,8 @@ pub(crate) enum Svc {
         #[arg(long, env = "SINEW_SVC_FOR_VERSION", hide_env = true, value_name = "VERSION")]
         for_version: Option<String>,
     },
+    /// Print the OpenAPI document of the HTTP API, with a typed path for each procedure that you may call
+    Openapi,
     /// Show the running calls, free slots and waiting calls of each procedure in the realm
     Load {
         /// Show only this procedure, even if nobody provides or calls it

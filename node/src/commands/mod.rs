@@ -25,6 +25,7 @@ mod key;
 mod lines;
 mod local;
 mod on_demand;
+mod openapi;
 mod payload;
 mod peers;
 mod publish;

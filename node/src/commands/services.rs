@@ -29,6 +29,10 @@ pub(crate) async fn run(command: Svc, common: Common, output: Output) -> anyhow:
             let work = async |client: &Client| set_weight(client, &name, &selection, weight, common, output).await;
             with_client(common, Reconnect::never(), work).await
         }
+        Svc::Openapi => {
+            let work = async |client: &Client| super::openapi::run(client, common, output).await;
+            with_client(common, Reconnect::never(), work).await
+        }
         Svc::Load { name, admin } => load(name, admin, common, output).await,
         Svc::Announce { name, ttl, about, metadata } => {
             let services = name.into_iter().map(|name| {

@@ -130,6 +130,17 @@ export async function announcements({ page, realm }) {
   await announced.getByText('rooms.sales.guest39').waitFor();
 }
 
+export async function schema({ page, realm }) {
+  const argument = { type: 'object', description: '<b>an order</b>' };
+  await serve(realm.client(2), 'orders.create', () => 1, { version: '2', weight: 5, schema: { argument } });
+
+  await page.goto(`${realm.http(1)}/#/services/orders.create`);
+  await page.getByText('Argument of version 2').click();
+  await page.getByText('"description": "<b>an order</b>"').waitFor();
+  assert.equal(await page.getByText('Result of version 2').count(), 0);
+  await picture(page, 'schema');
+}
+
 export async function pool({ page, realm }) {
   let finish;
   const finished = new Promise((resolve) => (finish = resolve));

@@ -37,6 +37,7 @@ pub use address::{HTTP_PORT, ListenAddress, ListenAddressError};
 pub use certificate::CertificateField;
 pub use http::Console;
 pub use http::origin::check_origin_entry;
+pub use http::procedures::{DescribedProcedure, openapi_with};
 pub use listener::{Listener, TlsConfig};
 pub use mqtt::SessionFileError;
 pub use server::{Server, ServerConfig};

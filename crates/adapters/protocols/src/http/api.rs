@@ -130,7 +130,7 @@ impl Api {
             Action::ListTopics => topics::list(survey, &context.pubsub, permit, asked).boxed().await,
             Action::Peek => topics::peek(survey, &context.pubsub, permit, asked).boxed().await,
             Action::ListServices => services::list(context, survey, permit, asked).boxed().await,
-            Action::GetService => services::show(context, survey, permit, asked.name).boxed().await,
+            Action::GetService => services::show(context, survey, permit, session.caller(), asked).boxed().await,
             Action::ListClients => admin::clients(survey, asked).boxed().await,
             Action::Disconnect => admin::disconnect(survey, asked).boxed().await,
             Action::ListDenials => admin::denials(survey, asked).boxed().await,

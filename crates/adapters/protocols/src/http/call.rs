@@ -1,14 +1,16 @@
 //! `POST /req` with the options of a call. Unlike a plain request, it goes only to a service, and can stream its answer.
 
+use axum::extract::Request;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use futures::FutureExt;
 use serde_json::{Value, json};
 use sinew_connection::End;
 use sinew_services::calls::{StreamedAnswers, UnaryOptions, UnaryReply};
 use sinew_wire::call::{GatheredItem, MAX_KEY, Status, Strategy};
-use sinew_wire::{Headers, Refusal};
+use sinew_wire::rollout::{VERSION_HEADER, requested_version};
+use sinew_wire::{Headers, Refusal, encode_call_header};
 
 use super::asked::Asked;
 use super::error::HttpError;
@@ -16,6 +18,7 @@ use super::events::{Events, Feed, respond};
 use super::executed::Executed;
 use super::message;
 use super::parameters::Parameters;
+use crate::context::Context;
 use crate::session::{ClientSession, reply_message};
 use crate::{json, shown};
 
@@ -31,7 +34,8 @@ const STRATEGIES: [(&str, Strategy); 4] = [
 
 /// Whether the request has an option that means nothing to a subscriber.
 pub(super) fn has_options(parameters: &Parameters) -> bool {
-    let options = ["strategy", "key", "answers", "priority", "idempotent", "hedged", "fresh", "heartbeat", "stream"];
+    let options =
+        ["strategy", "key", "answers", "priority", "idempotent", "hedged", "fresh", "heartbeat", "stream", "version"];
     options.into_iter().any(|name| parameters.all(name).next().is_some())
 }
 
@@ -72,17 +76,40 @@ fn options<'a>(parameters: &'a Parameters, session: &ClientSession) -> Result<Un
     Ok(options)
 }
 
+/// The headers and the argument of the call. The parameter `version` becomes a header.
+async fn read(request: Request, parameters: &Parameters, context: &Context) -> Result<(BytesMut, Bytes), HttpError> {
+    let (mut headers, payload) = message::read(request, parameters, context).await?;
+    let Some(version) = parameters.text("version") else { return Ok((headers, payload)) };
+
+    if !matches!(requested_version(Headers::decode(&headers).unwrap_or_default()), Ok(None)) {
+        return Err(HttpError::bad_request(format!(
+            "give either the parameter version or the header {VERSION_HEADER}"
+        )));
+    }
+    let invalid = |error| HttpError::bad_request(format!("parameter version: {error}"));
+    encode_call_header(VERSION_HEADER, version.as_bytes(), &mut headers).map_err(invalid)?;
+    requested_version(Headers::decode(&headers).unwrap_or_default()).map_err(invalid)?;
+    Ok((headers, payload))
+}
+
 /// Makes a call with one result.
 pub(super) async fn call(session: &mut ClientSession, asked: Asked) -> Result<Response, HttpError> {
     let Asked { name, parameters, request, .. } = asked;
     let mut options = options(&parameters, session)?;
-    let (headers, payload) = message::read(request, &parameters, session.context()).await?;
+    let wants_json = message::wants_json(&request);
+    let (headers, payload) = read(request, &parameters, session.context()).await?;
     options.headers = Headers::decode(&headers).unwrap_or_default();
 
     let calling = session.caller().call_with(&name, &options, &payload);
     Ok(tokio::select! {
         biased;
-        reply = calling => response(&name, &reply, options.headers, session),
+        reply = calling => {
+            let mut response = response(&name, &reply, options.headers, session);
+            if wants_json && reply.status == Status::Ok {
+                message::label_json(&mut response, Headers::decode(&reply.headers).unwrap_or_default(), &reply.body);
+            }
+            response
+        }
         reason = ended(session) => Executed::Maybe.mark(HttpError::from(reason)),
     })
 }
@@ -93,7 +120,7 @@ pub(super) async fn stream(mut session: ClientSession, asked: Asked) -> Result<R
     let events = Events::new(&asked)?;
     let Asked { name, parameters, request, .. } = asked;
     let mut options = options(&parameters, &session)?;
-    let (headers, payload) = message::read(request, &parameters, session.context()).await?;
+    let (headers, payload) = read(request, &parameters, session.context()).await?;
     options.headers = Headers::decode(&headers).unwrap_or_default();
 
     let mut answers = session.caller().stream(&name, &options, &payload);
@@ -125,7 +152,7 @@ async fn ended(session: &mut ClientSession) -> Refusal {
 
 /// `asked` are the headers of the request.
 fn response(name: &str, reply: &UnaryReply, asked: Headers<'_>, session: &ClientSession) -> Response {
-    let mut response = match node_error(name, reply) {
+    let mut response = match node_error(&with_version(name, asked), reply) {
         Some(error) => error.into_response(),
         None => {
             let (headers, body) = reply_message(reply, asked);
@@ -143,6 +170,14 @@ fn response(name: &str, reply: &UnaryReply, asked: Headers<'_>, session: &Client
         _ => {}
     }
     Executed::of(reply.status, reply.code).mark(response)
+}
+
+/// What an error calls the procedure.
+fn with_version(name: &str, asked: Headers<'_>) -> String {
+    match requested_version(asked) {
+        Ok(Some(version)) => format!("version {version} of {name}"),
+        _ => name.to_owned(),
+    }
 }
 
 /// The error for a call that no provider has answered. `None` if the service has succeeded or failed.

@@ -115,6 +115,7 @@ const fn not_stored(refusal: RefusedRun, is_unknown: bool) -> Option<(StatusCode
 pub(super) async fn request(session: &mut ClientSession, asked: Asked) -> Result<Response, HttpError> {
     let Asked { name, parameters, request, .. } = asked;
     let (name, limit) = (name.as_str(), parameters.timeout(session.context())?);
+    let wants_json = message::wants_json(&request);
     let (headers, payload) = message::read(request, &parameters, session.context()).await?;
     let (inbox, now) = (format!("_INBOX.{:032x}", rand::random::<u128>()), Instant::now());
     session.requests().report_no_responders = true;
@@ -155,6 +156,9 @@ pub(super) async fn request(session: &mut ClientSession, asked: Asked) -> Result
         return Ok(executed.mark(HttpError(StatusCode::FORBIDDEN, String::from_utf8_lossy(payload).into_owned())));
     }
     let mut response = message::response(headers, payload, session.context());
+    if wants_json {
+        message::label_json(&mut response, headers, payload);
+    }
     if find_header(headers, SERVICE_ERROR_CODE).is_some() {
         *response.status_mut() = StatusCode::BAD_GATEWAY;
     }

@@ -13,7 +13,7 @@ use sinew_access::Permit;
 use sinew_core::session::{CONTENT_TYPE, CORRELATION_ID};
 use sinew_nats::header_text;
 use sinew_wire::rollout::VERSION_HEADER;
-use sinew_wire::{DecodeError, Headers, Limit, Refusal, TRACEPARENT, encode_header};
+use sinew_wire::{DecodeError, Headers, Limit, Mark, Refusal, TRACEPARENT, encode_header};
 
 use super::error::HttpError;
 use super::parameters::Parameters;
@@ -25,6 +25,8 @@ const UNCHANGED: [&str; 4] = [CONTENT_TYPE, CORRELATION_ID, TRACEPARENT, VERSION
 
 /// Precedes the names of a message's other headers.
 const PREFIX: &str = "msg-";
+
+const JSON: &str = "application/json";
 
 /// The encoded headers and the payload of a request.
 pub(super) async fn read(
@@ -111,6 +113,21 @@ pub(super) async fn read_body(mut body: Body, context: &Context) -> Result<Bytes
 
         read.reserve(least.saturating_sub(read.len()));
         read.extend_from_slice(frame.data_ref().map_or(&[], |data| data));
+    }
+}
+
+/// Whether the client's first choice is JSON. Generated clients choose their parser by the type of the response.
+pub(super) fn wants_json(request: &Request) -> bool {
+    request.headers().get(header::ACCEPT).is_some_and(|accepted| accepted.as_bytes().starts_with(JSON.as_bytes()))
+}
+
+/// Gives the response to such a client the type of JSON, if the payload is JSON and its sender has named no other type.
+pub(super) fn label_json(response: &mut Response, headers: Headers<'_>, payload: &[u8]) {
+    if !headers.iter().any(|(key, _)| key.eq_ignore_ascii_case(CONTENT_TYPE))
+        && !matches!(Mark::of(headers), Some(Mark::Text | Mark::Bytes))
+        && serde_json::from_slice::<serde::de::IgnoredAny>(payload).is_ok()
+    {
+        response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(JSON));
     }
 }
 

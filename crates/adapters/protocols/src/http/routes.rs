@@ -110,12 +110,12 @@ pub(super) static ROUTES: &[Route] = {
         GET "/sub/{pattern}", Subscribe, "queue last count every heartbeat from follow stale", Messages,
             "Subscribe, or replay a stream";
         POST "/req/{service}", Request,
-            "timeout header strategy key answers priority idempotent hedged fresh stream heartbeat", Answer, "Call a service";
+            "timeout header version strategy key answers priority idempotent hedged fresh stream heartbeat", Answer, "Call a service";
         GET "/last/{topic}", Last, "", Payload, "Read a retained value";
         GET "/topics", ListTopics, "under q after limit", Topics, "List one level of the topics, or search them";
         GET "/peek", Peek, "topic preview", Values, "Read the last messages of topics without subscribing";
         GET "/services", ListServices, "q kind after limit", Services, "List or search the services";
-        GET "/services/{service}", GetService, "", Service, "Show the providers of a service";
+        GET "/services/{service}", GetService, "schemas", Service, "Show the providers of a service";
 
         GET "/streams", Store(ListStreams), "after", Streams, "List streams, buckets and queues";
         GET "/streams/{stream}", Store(GetStream), "", Stream, "Show a stream, bucket or queue";

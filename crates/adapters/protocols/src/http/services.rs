@@ -1,5 +1,6 @@
 //! `GET /services`: the services that a client may call, and their providers.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use axum::http::StatusCode;
@@ -8,6 +9,8 @@ use futures::future::join_all;
 use hashbrown::HashSet;
 use serde_json::{Map, Value, json};
 use sinew_access::Permit;
+use sinew_services::calls::{UnaryCaller, UnaryReply};
+use sinew_wire::call::Status;
 use sinew_wire::find::{FoundRow, check_question};
 use sinew_wire::view::Presence;
 use sinew_wire::{LookupOutcome, PeerId, ServiceInstance, ServiceSummaryRow};
@@ -20,6 +23,9 @@ use crate::survey::{Member, Survey};
 
 /// The most instances of one name that a listing of announcements shows.
 const MAX_STATES: usize = 3;
+
+/// How long a provider has to describe itself.
+const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) async fn list(
     context: &Context,
@@ -133,8 +139,10 @@ pub(super) async fn show(
     context: &Context,
     survey: &Survey,
     permit: &Permit,
-    name: String,
+    caller: UnaryCaller,
+    Asked { name, parameters, .. }: Asked,
 ) -> Result<Response, HttpError> {
+    let wants_schemas = parameters.switch("schemas")?;
     let lookup = context.discovery.lookup_report(permit, &name, Duration::ZERO).await;
     let instances = match lookup.outcome {
         LookupOutcome::Found(instances) => instances,
@@ -153,6 +161,14 @@ pub(super) async fn show(
 
     let callable = context.discovery.all_providers(&name).await;
     let mut callable: Vec<_> = callable.iter().flat_map(|providers| &providers.instances).collect();
+    let serves = |one: &&ServiceInstance| {
+        callable
+            .iter()
+            .any(|other| (other.node, other.provider, other.instance) == (one.node, one.provider, one.instance))
+    };
+    let to_describe: Vec<_> = instances.iter().filter(|_| wants_schemas).filter(serves).collect();
+    let schemas = schemas(&caller, &to_describe).await;
+
     let provider = |one: &ServiceInstance| {
         // Calls are counted by the node's number for a provider. An instance that is only announced has none.
         let owner = (one.node, one.provider, one.instance);
@@ -172,6 +188,8 @@ pub(super) async fn show(
             "serves": id.is_some(),
             "login": shown.and_then(|(_, shown)| shown.login.as_ref()),
             "region": one.region,
+            "version": one.version(),
+            "weight": one.weight(),
             "metadata": object(&one.metadata),
             "calls": sent.iter().map(|sent| sent.calls).fold(0, u64::saturating_add),
             "failed": sent.iter().map(|sent| sent.failed).fold(0, u64::saturating_add),
@@ -181,7 +199,7 @@ pub(super) async fn show(
     };
     let about = instances.iter().map(|one| sinew_search::about(&one.metadata)).find(|about| !about.is_empty());
     let providers: Value = instances.iter().map(provider).collect();
-    Ok(ok(&json!({
+    let mut service = json!({
         "name": name,
         "about": about.unwrap_or_default(),
         "instances": context.discovery.instances(&name),
@@ -190,5 +208,27 @@ pub(super) async fn show(
         "missing": answers.missing,
         "complete": lookup.missing.is_empty() && !lookup.is_cut,
         "unlisted": lookup.missing.iter().map(ToString::to_string).collect::<Vec<_>>(),
-    })))
+    });
+    if wants_schemas {
+        service["schemas"] = schemas.into();
+    }
+    Ok(ok(&service))
+}
+
+/// Asks one instance of each version.
+async fn schemas(caller: &UnaryCaller, instances: &[&ServiceInstance]) -> Vec<Value> {
+    let versions: BTreeMap<_, _> = instances.iter().map(|one| (one.version(), *one)).collect();
+    let replies =
+        join_all(versions.values().map(|one| caller.describe(one, DESCRIBE_TIMEOUT)).collect::<Vec<_>>()).await;
+
+    let row = |(version, reply): (Option<&str>, UnaryReply)| {
+        let described = match (reply.status, reply.refusal) {
+            (Status::Ok, _) => serde_json::from_slice::<Value>(&reply.body).map_err(|error| error.to_string()),
+            (_, Some(refusal)) => Err(refusal.to_string()),
+            (status, None) => Err(status.as_str().replace('_', " ")),
+        };
+        let schema = described.as_ref().ok().map(|description| &description["schema"]).filter(|it| it.is_object());
+        json!({ "version": version, "schema": schema, "error": described.as_ref().err() })
+    };
+    versions.into_keys().zip(replies).map(row).collect()
 }

@@ -5,7 +5,7 @@ import { address } from '../pages.js';
 import { counted } from '../problems.js';
 import { get, may, me, path, send } from './api.js';
 import { editor, headersOf, viewer } from './payload.js';
-import { badge, bar, card, detail, facts, fill, form, h, lacking, link, note, pager, poll, search, split, status, table } from './ui.js';
+import { badge, bar, card, detail, facts, fill, folded, form, h, lacking, link, note, pager, poll, search, split, status, table } from './ui.js';
 
 /** A provider's state follows from its calls in about this time. */
 const RECENT_MS = 30_000;
@@ -15,6 +15,8 @@ const PAGE = 25;
 
 /** Services on one page. */
 const SERVICES = 100;
+
+const SCHEMA_PARTS = { argument: 'Argument', result: 'Result', input_item: 'Items from the caller', output_item: 'Items from the provider' };
 
 /** An announcement's metadata as one line. @param {{ metadata: Record<string, string> }} instance */
 const stateOf = ({ metadata }) => Object.entries(metadata).map(([key, value]) => `${key}: ${value}`).join(', ') || '–';
@@ -112,6 +114,29 @@ function numbered(providers) {
   });
 }
 
+/** What each version takes and returns. The providers are asked for it, so it is read less often. @param {string} name @param {AbortSignal} signal */
+function schemas(name, signal) {
+  const [content, outcome] = [h('div', { class: 'payload' }), status()];
+  const element = card(h('h2', {}, 'Schema'), content, outcome);
+  const of = (version) => (version === null ? '' : ` of version ${version}`);
+  const parts = ({ version, schema }) =>
+    Object.entries(SCHEMA_PARTS)
+      .filter(([key]) => schema?.[key] !== undefined)
+      .map(([key, title]) => folded(title + of(version), h('pre', { tabindex: '0' }, JSON.stringify(schema[key], null, 2))));
+
+  let shown = '';
+  element.classList.add('absent');
+  const refresh = poll(signal, 30_000, outcome, async () => {
+    const { schemas: all } = await get(path('services', name), { schemas: true }, signal);
+    // Drawing it again would close what the user has opened.
+    if (shown !== JSON.stringify(all)) fill(content, ...all.flatMap(parts));
+    shown = JSON.stringify(all);
+    element.classList.toggle('absent', !all.some(({ schema, error }) => schema || error));
+    return all.map(({ version, error }) => (error ? `The schema${of(version)} is unknown: ${error}. ` : '')).join('');
+  });
+  return { element, refresh };
+}
+
 /** @param {HTMLElement} pane @param {string[]} names @param {AbortSignal} signal */
 function service(pane, [name], signal) {
   const [about, outcome, earlier] = [note(), status(), []];
@@ -125,6 +150,8 @@ function service(pane, [name], signal) {
     [
       ['Node', (row) => row.node_name ?? short(row.node)],
       ['State', state],
+      ['Version', (row) => row.version ?? '–', 'wide'],
+      ['Weight', (row) => count(row.weight), 'num wide'],
       ['Client', (row) => row.client ?? '–', 'wide'],
       ['Region', (row) => row.region || '–', 'wide'],
       ['Calls', (row) => count(row.calls), 'num'],
@@ -142,7 +169,8 @@ function service(pane, [name], signal) {
     ],
     keyOf,
   );
-  const figures = h('div');
+  const [figures, described] = [h('div'), schemas(name, signal)];
+  let versions;
   const show = (all) => {
     const sorted = all.toSorted((a, b) => b.failed - a.failed || keyOf(a).localeCompare(keyOf(b)));
     providers.show(sorted.filter((row) => row.serves));
@@ -153,6 +181,9 @@ function service(pane, [name], signal) {
     const { running, waiting, free, missing } = found.load;
     const serves = found.providers.some((row) => row.serves);
     about.textContent = found.about;
+    const current = JSON.stringify([...new Set(found.providers.map((row) => row.version))].sort());
+    if (versions !== undefined && versions !== current) described.refresh();
+    versions = current;
     const rows = numbered(found.providers);
     earlier.push({ at: performance.now(), rows });
     // A hidden tab takes no samples, so several can be too old at once.
@@ -175,5 +206,5 @@ function service(pane, [name], signal) {
   };
   const calling = card(h('h2', {}, 'Call it'), form('Call', call, message.fields), reply.element);
   calling.classList.add('absent');
-  pane.append(detail(name, address('services'), about, figures, providers.element, announced.element, outcome), calling);
+  pane.append(detail(name, address('services'), about, figures, providers.element, announced.element, outcome), described.element, calling);
 }

@@ -1,0 +1,89 @@
+//! `sinew svc openapi`.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail};
+use futures::{StreamExt, stream};
+use serde_json::json;
+use sinew_client::{CallError, Client, LookupError, Refusal, Schema, ServiceInstance};
+use sinew_protocols::{DescribedProcedure, openapi_with};
+
+use super::connect::within;
+use crate::cli::Common;
+use crate::exit::Code;
+use crate::human::clean;
+use crate::output::Output;
+
+/// How many procedures are asked at once.
+const CONCURRENCY: usize = 16;
+
+/// How many instances of a version may fail to answer before the version counts as unknown.
+const MAX_FAILURES: usize = 3;
+
+/// Prints the document even if it lacks a procedure, and then fails.
+pub(super) async fn run(client: &Client, common: &Common, output: Output) -> Result<Code> {
+    let rows = within(common.timeout(), "services", client.services().all()).await?;
+    let asked: Vec<_> = rows.iter().map(|row| describe(client, &row.name, common.timeout(), output)).collect();
+    let answers: Vec<_> = stream::iter(asked).buffered(CONCURRENCY).collect().await;
+
+    let (mut procedures, mut code) = (Vec::<DescribedProcedure>::new(), Code::Ok);
+    for (row, answer) in rows.iter().zip(answers) {
+        match answer {
+            Ok(procedure) => procedures.extend(procedure),
+            Err(error) => {
+                output.error(clean(&format!("the document lacks {}: {error:#}", row.name)));
+                code = Code::Failure;
+            }
+        }
+    }
+
+    let document = openapi_with(&procedures);
+    output.result(&document, format_args!("{document:#}"))?;
+    Ok(code)
+}
+
+/// `None` for a name that is only announced or is gone, and for a procedure that HTTP cannot call.
+async fn describe(client: &Client, name: &str, limit: Duration, output: Output) -> Result<Option<DescribedProcedure>> {
+    let mut instances = match client.lookup_within(name, limit).await {
+        Err(LookupError::NotFound) => return Ok(None),
+        found => found?,
+    };
+    // An instance without weight gets no ordinary call, so its types do not matter.
+    if instances.iter().any(|one| one.weight() > 0) {
+        instances.retain(|one| one.weight() > 0);
+    }
+    instances.sort_by_key(|one| (one.provider, one.instance));
+
+    let mut versions = BTreeMap::<_, Vec<_>>::new();
+    instances.iter().for_each(|one| versions.entry(one.version()).or_default().push(one));
+    let mut schemas = Vec::<Schema>::new();
+    for instances in versions.values() {
+        schemas.extend(schema_of(client, instances, limit).await?);
+    }
+
+    if schemas.iter().any(|schema| schema.input_item.is_some()) {
+        output.say(clean(&format!("{name} takes a stream, which HTTP cannot send, so it is left out")));
+        return Ok(None);
+    }
+    let about = instances.iter().map(|one| sinew_search::about(&one.metadata)).find(|about| !about.is_empty());
+    let schemas: Vec<_> = schemas.iter().map(|schema| json!(schema)).collect();
+    let procedure = DescribedProcedure { name: name.to_owned(), about: about.unwrap_or_default().to_owned(), schemas };
+    Ok(Some(procedure).filter(|procedure| !procedure.schemas.is_empty()))
+}
+
+/// Asks instances of one version until one answers. `None` if they serve no calls.
+async fn schema_of(client: &Client, instances: &[&ServiceInstance], limit: Duration) -> Result<Option<Schema>> {
+    let (mut failures, mut without_schema) = (Vec::new(), None);
+    for instance in instances {
+        match client.describe(instance, limit).await {
+            Ok(description) => return Ok(Some(description.schema.unwrap_or_default())),
+            Err(CallError::NoProvider { .. }) => {}
+            // It is of release 0.1.7, or behind an uplink.
+            Err(CallError::Refused(Refusal::Unavailable(_))) => without_schema = Some(Schema::default()),
+            Err(error) if failures.len() + 1 == MAX_FAILURES => bail!(error),
+            Err(error) => failures.push(error),
+        }
+    }
+    failures.pop().map_or(Ok(without_schema), |error| Err(error).context("no instance has described it"))
+}
