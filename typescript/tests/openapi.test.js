@@ -64,7 +64,7 @@ test('an HTTP client calls a version, reads the schemas, and gets JSON as JSON',
   const missing = await call('price?version=3');
   assert.deepEqual([missing.status, missing.headers.get('sinew-executed')], [404, 'no']);
   assert.match((await missing.json()).error, /version 3/);
-  assert.equal((await call('price?version=')).status, 400);
+  assert.equal((await call(`price?version=${'x'.repeat(129)}`)).status, 400);
 
   const typeOf = async (...args) => (await call(...args)).headers.get('content-type');
   assert.equal(await typeOf('price', 'application/json'), 'application/json');
