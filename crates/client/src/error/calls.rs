@@ -64,7 +64,7 @@ pub enum CallError {
         limit: usize,
     },
     /// No node in reach has a provider of this name. Match it as `CallError::NoProvider { .. }`.
-    #[error("{procedure}: nobody provides {}{}", version.as_ref().map_or("it".to_owned(), |version| format!("version {version}")), MissingNodes(missing_nodes))]
+    #[error("{procedure}: nobody provides {}{}", version.as_ref().map_or_else(|| "it".to_owned(), |version| format!("version {version}")), MissingNodes(missing_nodes))]
     #[non_exhaustive]
     NoProvider {
         /// The name that was called.
