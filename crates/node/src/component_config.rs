@@ -168,13 +168,7 @@ pub(crate) fn discovery(config: &Settings) -> DiscoveryConfig {
 
 pub(crate) fn mesh(config: &Settings) -> MeshConfig {
     let mesh = &config.mesh;
-    let pool = PoolConfig {
-        max: mesh.pool_max,
-        min: config.pool_min,
-        idle: mesh.pool_idle,
-        sweep: mesh.pool_sweep,
-        ..PoolConfig::default()
-    };
+    let pool = PoolConfig { max: mesh.pool_max, min: config.pool_min, idle: mesh.pool_idle, sweep: mesh.pool_sweep };
     // Nobody can know a port that the system chooses. An embedded node opens such ports for the other nodes.
     let is_public = |address: &Address| {
         !matches!(address, Address::Memory(_) | Address::Quic { port: 0, .. } | Address::Tls { port: 0, .. })

@@ -356,8 +356,9 @@ impl Fields {
     }
 
     fn rotation(&mut self, current: Option<Credential>) -> Result<Option<Box<Rotation>>, Error> {
-        let mut inner =
-            self.take("previous", "a table, like { key = \"...\" }", inner_fields)?.unwrap_or(Self(Table::new()));
+        let mut inner = self
+            .take("previous", "a table, like { key = \"...\" }", inner_fields)?
+            .unwrap_or_else(|| Self(Table::new()));
         let previous = inner.credential("")?;
         self.restore("previous", inner);
 
