@@ -31,6 +31,7 @@ struct Contact {
     heard: Option<Instant>,
     /// The round trip to assume until the next measurement.
     assumed: Option<Duration>,
+    is_connecting: bool,
 }
 
 /// Has at most one entry for each member of the table.
@@ -73,6 +74,14 @@ impl Contacts {
         if let Some(contact) = self.members.get_mut(peer) {
             contact.assumed = None;
         }
+    }
+
+    pub(crate) fn set_connecting(&mut self, peer: PeerId, is_connecting: bool) {
+        self.members.entry(peer).or_default().is_connecting = is_connecting;
+    }
+
+    pub(crate) fn is_connecting(&self, peer: &PeerId) -> bool {
+        self.members.get(peer).is_some_and(|contact| contact.is_connecting)
     }
 
     pub(crate) fn heard(&mut self, peer: PeerId, at: Instant) {

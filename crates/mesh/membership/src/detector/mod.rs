@@ -207,6 +207,12 @@ impl Detector {
         self.contacts.expect_usual_answer(peer);
     }
 
+    pub(crate) fn set_connecting(&mut self, peer: PeerId, is_connecting: bool) {
+        if self.members.contains_key(&peer) {
+            self.contacts.set_connecting(peer, is_connecting);
+        }
+    }
+
     /// Handles a packet whose sender and receiver have been checked.
     pub(crate) fn packet(&mut self, packet: &Packet, may_renew: bool, now: Instant) {
         let Header { src, src_incarnation, dst, message } = packet.header;
@@ -374,18 +380,12 @@ mod tests {
 
     #[test]
     fn a_node_that_hears_nothing_after_changing_its_identity_still_detects_failures() {
-        let verdict = time_to_verdict(1, Duration::ZERO, |detector| {
-            let (peer, now) = (id(1).peer, detector.next_deadline());
-            detector.contacts.probed(contacts::Probe { peer, number: 0, sent: now });
-            detector.contacts.answered(peer, 0, now);
-            detector.renew();
-        });
-        assert!(verdict < Duration::from_secs(10), "{verdict:?}");
+        assert!(time_to_verdict(1, Duration::ZERO, Detector::renew) < Duration::from_secs(10));
     }
 
     #[test]
-    fn a_member_of_a_small_realm_at_an_unknown_distance_gets_the_time_of_a_thin_path() {
-        let verdict = time_to_verdict(1, Duration::ZERO, |_| {});
+    fn a_member_of_a_small_realm_that_is_still_connecting_gets_the_time_of_a_thin_path() {
+        let verdict = time_to_verdict(1, Duration::ZERO, |detector| detector.set_connecting(id(1).peer, true));
         assert!((15..18).contains(&verdict.as_secs()), "{verdict:?}");
     }
 

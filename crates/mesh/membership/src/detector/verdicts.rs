@@ -136,9 +136,8 @@ impl Detector {
         let time = patience(self.patience(self.config.suspicion, peer), round_trip);
         let silent_since = self.contacts.last_heard(peer).map_or(suspicion.since, |at| at.max(suspicion.since));
 
-        // A small realm measures every member at once. So this one is still connecting, perhaps over a thin path.
-        let is_distance_unknown =
-            !self.is_large() && !self.contacts.is_measured(peer) && suspicion.round_trip.is_zero();
+        // The first connection may have to cross a thin link. In a large realm, most members never need one.
+        let is_distance_unknown = !self.is_large() && self.contacts.is_connecting(peer);
 
         let end = if suspicion.is_declared {
             silent_since + time * 3 / 4

@@ -230,6 +230,11 @@ impl Membership {
         self.detector.expect_usual_answer(peer);
     }
 
+    /// Says whether this node still waits for its first connection to a member, and so cannot know how far away it is.
+    pub fn set_connecting(&mut self, peer: PeerId, is_connecting: bool) {
+        self.detector.set_connecting(peer, is_connecting);
+    }
+
     /// Reports whether this node's own link is thin. Such a node spends fewer bytes on finding its members again.
     pub const fn set_link_thin(&mut self, is_thin: bool) {
         self.is_link_thin = is_thin;

@@ -222,6 +222,7 @@ impl Driver {
 
         match event {
             overlay::Event::Connected { peer, direct } => {
+                self.membership.set_connecting(peer, false);
                 self.membership.introduce(peer, now);
                 self.context.note(|knowledge| knowledge.connected(now));
                 if self.absence.has_returned() {
@@ -523,6 +524,7 @@ impl Driver {
     fn insert(&mut self, member: Arc<Member>) {
         self.context.overlay.member_up(member.peer, anchors::of(&member.record.load().info));
         self.review_path(member.peer);
+        self.membership.set_connecting(member.peer, self.context.overlay.path(&member.peer).is_none());
 
         let record = member.record.load();
         let traits = traits::of(&record.info, self.context.socket_of(&member).is_some());
