@@ -176,7 +176,7 @@ pub(crate) struct Serve {
     #[arg(long, value_name = "K=V", value_parser = parse_pair)]
     pub(crate) metadata: Vec<(String, String)>,
     /// This provider's share of the calls, relative to the others [default: 100]
-    #[arg(long, env = "SINEW_SERVE_WEIGHT", value_name = "0-10000", value_parser = parse_weight)]
+    #[arg(long, env = "SINEW_SERVE_WEIGHT", hide_env = true, value_name = "0-10000", value_parser = parse_weight)]
     pub(crate) weight: Option<u16>,
     /// Calls are safe to repeat: nodes may retry one that may have been executed
     #[arg(long)]

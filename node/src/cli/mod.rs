@@ -112,6 +112,7 @@ pub(crate) enum Command {
     /// Call a procedure and print its result
     Call(Call),
     /// Like call, but if nobody serves the procedure, ask the subscribers of the topic, such as NATS responders
+    #[command(mut_arg("for_version", |flag| flag.env("SINEW_REQ_FOR_VERSION")))]
     Req(Call),
     /// Serve a procedure until interrupted
     Serve(Serve),
@@ -290,13 +291,18 @@ mod tests {
                     ("import", "format") => "import-format",
                     ("import", "user") => "broker-user",
                     ("forward", "listen") => "forward-listen",
+                    ("weight", "instance") => "svc-instance",
+                    ("weight", "for-version") => "svc-for-version",
                     (_, "instance") => "call-instance",
                     ("find", "wait") => "find-wait",
                     ("lock", "wait") => "lock-wait",
                     ("lock", "ttl") => "lock-ttl",
+                    ("serve", "weight") => "serve-weight",
                     ("serve", "cache-shared") => "serve-cache-shared",
                     // The tests in `variables` check these, whose names have the whole path of the command.
-                    ("sub" | "ls" | "info" | "export" | "history", "stale") => continue,
+                    ("sub" | "ls" | "info" | "export" | "history", "stale") | ("call" | "req", "for-version") => {
+                        continue;
+                    }
                     _ => long,
                 };
                 let expected = format!("SINEW_{}", name.replace('-', "_").to_uppercase());
