@@ -7,8 +7,10 @@ use sinew_access::*;
 
 use crate::support::*;
 
-/// `app` has had the keys 1 and 2, and `plug` the passwords of these seeds. `done` has gone from key 3 to key 4.
+/// `app` has had the keys 1 and 2, and `plug` the passwords below. `done` has gone from key 3 to key 4.
 const STORED: &str = include_str!("stored/rotation.toml");
+const STORED_PASSWORDS: [&str; 2] =
+    ["tHrpjNhFgd3XeK19T1CVn9NpMztt68B2u8JiKxJ8ttH", "DWdnTmPUX41TQj8vXNEkcgDKYb8nMqZnvdQUqJwwT9As"];
 
 const LINES: &str = r#"roles.local = { subscribe = [">"] }
 clients.app = { key = "@1", publish = ["a"] }  # the shop"#;
@@ -41,8 +43,9 @@ fn a_stored_list_with_rotations_keeps_its_meaning() {
         assert_eq!(admit(&node, with, Encrypted).unwrap().id(), Some(key(id)));
     }
     fails(admit(&node, 3, Encrypted), "has been replaced");
-    for seed in [1, 2] {
-        assert_eq!(with_password(&node, seed).unwrap().id(), Some(password(1).id(&name("plug"))));
+    for secret in STORED_PASSWORDS {
+        let login = node.access().admit(&Login::Secret { name: "plug", secret }, Encrypted, at(0)).unwrap();
+        assert_eq!(login.id().unwrap().to_string(), "12D3KooWJMFmsqpaAdFgdHrBpoJ4jaJC1DUhgggXMXF4fvsdeevK");
     }
 }
 
