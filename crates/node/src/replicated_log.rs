@@ -307,6 +307,7 @@ mod tests {
         let entry = |(address, answers): (&str, bool)| BootstrapStatus {
             address: address.to_owned(),
             peer: answers.then(|| PeerId::from_public_key([1; 32])),
+            has_answered: answers,
             ourselves: false,
             failures: 0,
             problem: None,

@@ -82,6 +82,7 @@ fn overlay(others: &Others) -> Value {
         json!({
             "address": one.address,
             "node": one.peer.map(|peer| peer.to_string()),
+            "answered": one.has_answered,
             "ourselves": one.ourselves,
             "failures": one.failures,
             "problem": one.problem,

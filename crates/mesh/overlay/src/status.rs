@@ -67,6 +67,8 @@ pub struct BootstrapStatus {
     pub address: String,
     /// The peer at this address, while it is connected.
     pub peer: Option<PeerId>,
+    /// Whether a dial of this very address has succeeded. If not, `peer` was connected in another way.
+    pub has_answered: bool,
     /// The address leads only to this node, and is not dialled.
     pub ourselves: bool,
     /// Attempts that failed since it was last connected.

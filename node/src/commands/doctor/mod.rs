@@ -113,8 +113,13 @@ async fn examine(doctor: &Doctor, config: &Settings, common: &Common) -> Vec<Lin
     let mesh: Vec<_> = mesh.iter().filter_map(|text| of_multiaddress(text)).collect();
     lines.extend(join_all(mesh.iter().map(|address| mesh_listener(address, !named && node.is_some(), limit))).await);
     if let Some(node) = &node {
-        lines.extend(ports::line(&clients, &mesh, is_embedded));
         let own = &node.status["mesh"];
+        lines.extend(ports::line(
+            &clients,
+            &mesh,
+            is_embedded,
+            own["nat"] == "private" && own["peers"].as_u64() > Some(0),
+        ));
         lines.extend(join_all(node.peers.iter().take(MAX_PEERS).map(|row| peer::line_of(row, own, limit))).await);
         lines.extend(realm::nat(own));
     }

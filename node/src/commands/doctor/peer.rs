@@ -67,7 +67,7 @@ fn unanswered(name: &str, row: &Value, own: &Value) -> Line {
             Line { mend: Some(ip_versions_differ(row, own).unwrap_or_else(|| why_no_hole(own))), ..through(&relay) }
         }
         // For a member that is not behind a NAT, this path points to a firewall or a wrong advertised address.
-        "overlay direct" | "none, overlay direct" if is_behind_nat(row) => through("the mesh port"),
+        "overlay direct" | "none, overlay direct" if is_behind_nat(row) => through("the connection of the membership"),
         "unix" | "quic" | "tls" => through("an open link"),
         "wss" => through("a WebSocket"),
         "none, overlay direct" if row["connected_at"].as_str().is_some_and(is_websocket) => through("a WebSocket"),
@@ -75,7 +75,8 @@ fn unanswered(name: &str, row: &Value, own: &Value) -> Line {
             "peer",
             format!("{name} (path: {path}) answers on none of its advertised addresses"),
             ip_versions_differ(row, own).as_deref().unwrap_or(
-                "if it is running, open its client port (4400, UDP or TCP) to this host, or set mesh.advertise on it",
+                "if it is running, open its client port (4400, UDP or TCP) to this host, or set mesh.advertise on it. \
+                 If it is behind a NAT, open this host's port instead",
             ),
         ),
     }
@@ -98,9 +99,7 @@ fn why_no_hole(own: &Value) -> String {
     } else {
         "no hole could be punched: a firewall drops UDP, or a NAT takes a new port for each destination"
     };
-    format!(
-        "{why}. For a direct path, open or forward the mesh port of either node, which its own `sinew doctor` names"
-    )
+    format!("{why}. For a direct path, open or forward the port that `sinew doctor` names on either node")
 }
 
 /// The version of IP that all the direct addresses in a list have. A name may stand for both versions.
@@ -155,7 +154,7 @@ mod tests {
         assert!(lost.mend.unwrap().starts_with("this node has only IPv4"));
 
         let both = line(&["/ip6/2001:db8::1/tcp/4500", "/ip4/10.0.0.2/tcp/4500"]);
-        assert!(both.mend.unwrap().contains("forward the mesh port"));
+        assert!(both.mend.unwrap().contains("forward the port"));
     }
 
     #[tokio::test]

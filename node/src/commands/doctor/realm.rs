@@ -22,7 +22,7 @@ pub(super) fn nat(mesh: &Value) -> Option<Line> {
         ("private", 0) => Line::failed(
             "nat",
             "private: others can't dial this node, and no relay keeps an address for it",
-            "forward the mesh port and name it with mesh.external; or give it a bootstrap node with \
+            "forward the port of the line `ports`, and name it with mesh.external; or give it a bootstrap node with \
              mesh.relay_server = true, and leave mesh.use_relays at \"when-private\"",
         ),
         ("private", _) => Line::passed("nat", format!("private: others reach this node through {relays} relays")),
@@ -57,14 +57,17 @@ pub(super) fn discovery(config: &Settings, mesh: Option<&Value>) -> Vec<Line> {
     };
     let peers = mesh["peers"].as_u64().unwrap_or(0);
     let lost = (mesh["lost"].as_u64() > Some(0)).then_some("this node is cut off, or all others have failed");
-    let why = mesh["not_joined"].as_str().or(lost).unwrap_or("fine for the first of a realm");
+    let why = mesh["not_joined"]
+        .as_str()
+        .or(lost)
+        .unwrap_or("fine for the first of a realm. If others are running, open this node's ports to them");
     let found = match (peers, named) {
         (0, 0) => Line::unknown("discovery", format!("no other node yet, by {methods}: {why}")),
         (0, _) => Line::failed(
             "discovery",
             format!("no other node is found by {methods}"),
             "one address that leads to a node that is up is enough: mesh.bootstrap, the same realm, \
-             port 4500 open there",
+             and the port that `sinew doctor` names there. A secured realm also needs an invite",
         ),
         (1, _) => Line::passed("discovery", format!("1 other node is connected; configured: {methods}")),
         _ => Line::passed("discovery", format!("{peers} other nodes are connected; configured: {methods}")),
@@ -90,6 +93,9 @@ fn bootstrap_line(row: &Value, peers: u64) -> Line {
     let address = row["address"].as_str().unwrap_or("?");
     let failures = row["failures"].as_u64().unwrap_or(0);
     match (row["node"].as_str(), row["ourselves"].as_bool()) {
+        (Some(node), _) if row["answered"] == false => {
+            Line::passed("bootstrap", format!("{address} was not tried, because {node} is connected already"))
+        }
         (Some(node), _) => Line::passed("bootstrap", format!("{address} leads to {node}")),
         (None, Some(true)) => Line::passed("bootstrap", format!("{address} is this node itself, and left alone")),
         _ if failures > 0 => {
@@ -99,7 +105,8 @@ fn bootstrap_line(row: &Value, peers: u64) -> Line {
                 return Line::unknown("bootstrap", format!("{detail}; not needed now"));
             }
             let mend = "see whether that node is up and serves the same realm, whether its name leads there, \
-                        and whether its port 4500 (UDP or TCP) is open";
+                        and whether this is the port that `sinew doctor` names there, and is open (UDP or TCP). \
+                        A node of a secured realm hangs up on nodes that have no invite";
             Line::failed("bootstrap", detail, mend)
         }
         _ => Line::unknown("bootstrap", format!("{address} is being tried")),
@@ -166,6 +173,8 @@ mod tests {
         assert_eq!(verdict(json!({ "address": "a", "node": "12D", "failures": 0 })), Passed);
         assert_eq!(verdict(json!({ "address": "a", "ourselves": true, "failures": 3 })), Passed);
         assert_eq!(verdict(json!({ "address": "a", "ourselves": false, "failures": 0 })), Unknown);
+        let untried = bootstrap_line(&json!({ "address": "a", "node": "12D", "answered": false }), 1);
+        assert!(untried.detail.contains("not tried"), "{}", untried.detail);
         let row = json!({ "address": "a", "failures": 2, "problem": "refused" });
         assert_eq!(bootstrap_line(&row, 1).verdict, Unknown, "another one leads to a node");
         let failed = bootstrap_line(&row, 0);

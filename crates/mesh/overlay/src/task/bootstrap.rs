@@ -326,6 +326,7 @@ impl Bootstrap {
         let status = |entry: &Entry| BootstrapStatus {
             address: entry.text.clone(),
             peer: entry.member,
+            has_answered: !entry.reached.is_empty(),
             ourselves: entry.ourselves,
             failures: entry.failures,
             problem: entry.problem.clone(),
