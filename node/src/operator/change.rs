@@ -46,6 +46,8 @@ pub(crate) struct Edit {
     pub(crate) merges: Vec<String>,
     /// Set by `realm open` and `realm close`, which have checks of their own.
     pub(crate) sets_open: bool,
+    /// Set by `realm new`. Its nodes are just joining, and count as down until they are members.
+    pub(crate) awaits_down_nodes: bool,
     /// Whether the operator has seen the changes and agreed.
     confirmed: bool,
 }
@@ -71,6 +73,7 @@ impl Operator {
             action: action.into(),
             merges: Vec::new(),
             sets_open: false,
+            awaits_down_nodes: false,
             confirmed: false,
         })
     }
@@ -202,7 +205,7 @@ impl Operator {
                 .send(&next)
                 .await
                 .context("the change is not confirmed; `sinew acl log` shows if it was made")?;
-            wait_for_nodes(&mut self.session, &head).await?;
+            wait_for_nodes(&mut self.session, &head, edit.awaits_down_nodes).await?;
             if self.session.signed().head().includes(&head) {
                 return Ok(head);
             }
@@ -271,10 +274,11 @@ impl Operator {
 }
 
 /// Waits until the running nodes have the list, another list has won, or the timeout has passed.
-pub(crate) async fn wait_for_nodes(session: &mut Session, head: &Head) -> Result<()> {
+pub(crate) async fn wait_for_nodes(session: &mut Session, head: &Head, awaits_down_nodes: bool) -> Result<()> {
     let start = Instant::now();
-    let may_follow =
-        |node: &NodeReport| node.state == NodeState::Silent || node.state == NodeState::Answered && node.joined;
+    let may_follow = |node: &NodeReport| {
+        awaits_down_nodes || node.state == NodeState::Silent || node.state == NodeState::Answered && node.joined
+    };
     let limit = session.connector.timeout;
     let is_awaited = |node: &NodeReport| {
         // If the program was just killed, the change is complete without it. Only the members can tell.

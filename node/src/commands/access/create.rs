@@ -144,7 +144,10 @@ async fn wait(file: KeyFile, invocation: &Invocation) -> Result<Code> {
             sleep(RETRY_INTERVAL).await;
             operator.session.refresh().await?;
         }
-        let code = operator.commit(operator.edit("add the first nodes")?).await?.print(output)?;
+
+        let mut edit = operator.edit("add the first nodes")?;
+        edit.awaits_down_nodes = true;
+        let code = operator.commit(edit).await?.print(output)?;
         output.hint("admit a client: sinew grant NAME --publish PATTERN --subscribe PATTERN");
         Ok(code)
     };

@@ -70,7 +70,7 @@ pub(super) async fn run(recover: &Recover, invocation: &Invocation) -> Result<Co
     Archive::of(&file).store(&signed)?;
     let mut session =
         newest(&code, &file, invocation).await.context("the new key is saved; to finish, run: sinew realm")?;
-    wait_for_nodes(&mut session, signed.head()).await?;
+    wait_for_nodes(&mut session, signed.head(), false).await?;
     let text = format!(
         "the new realm key is {}; revoke any invites and identities stored with the old one",
         file.path.display()
