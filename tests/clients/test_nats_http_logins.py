@@ -74,6 +74,8 @@ async def test_a_service_needs_the_permission_to_call_and_a_reply_needs_none(nod
     assert (await caller.request(name, b"a", PATIENCE)).data == b"A"
     token = grant(node, f"{name}-b", "--secret", "--publish", name, "--subscribe", "question")["token"]
     assert curl(node, f"/req/{name}", "-d", "a", "--oauth2-bearer", token).status == 403
+    neither = curl(node, f"/req/{name}.other", "-d", "a", "--oauth2-bearer", token)
+    assert neither.status == 403 and b"may not call" in neither.body
     other = await connect(node, token=token)
     await other.subscribe("question", cb=upper)
     assert (await other.request(name, b"a", PATIENCE)).headers["Nats-Service-Error-Code"] == "403"

@@ -37,6 +37,7 @@ test('invalid versions, weights and schemas are refused', async (t) => {
     { version: '' },
     { version: 2 },
     { weight: 10_001 },
+    { weight: 0.05 },
     { schema: { type: 'number' } },
     { schema: { argument: new (class Validator {})() } },
     { schema: { argument: { enum: range(20_000) } } },

@@ -285,6 +285,7 @@ function rolloutMetadata({ metadata, version, weight }: ServeOptions): Record<st
   const all = new Map(Object.entries(asRecord(metadata) ?? {}));
   if (version !== undefined) all.set('version', checkText('version', version, MAX_VERSION));
 
+  if (weight !== undefined && !Number.isInteger(weight)) throw invalid('weight is a whole number, and 100 by default');
   if (weight === DEFAULT_WEIGHT) all.delete(WEIGHT);
   else if (weight !== undefined) all.set(WEIGHT, String(checkNumber('weight', weight, 0, MAX_WEIGHT)));
   return Object.fromEntries(all);

@@ -122,7 +122,9 @@ impl Api {
             Action::Request if call::is_streamed(&asked.parameters) => {
                 return call::stream(login.session, asked).boxed().await;
             }
-            Action::Request if call::has_options(&asked.parameters) => call::call(session, asked).boxed().await,
+            Action::Request if call::has_options(&asked.parameters) || call::is_denied(permit, &asked.name) => {
+                call::call(session, asked).boxed().await
+            }
             Action::Request => exchange::request(session, asked).await,
             Action::Last => exchange::last(session, &asked.name),
             // Boxed, so that a publish does not pay for the size of these futures.

@@ -6,6 +6,7 @@ use axum::response::{IntoResponse, Response};
 use bytes::{Bytes, BytesMut};
 use futures::FutureExt;
 use serde_json::{Value, json};
+use sinew_access::{Permit, Verb};
 use sinew_connection::End;
 use sinew_services::calls::{StreamedAnswers, UnaryOptions, UnaryReply};
 use sinew_wire::call::{GatheredItem, MAX_KEY, Status, Strategy};
@@ -37,6 +38,11 @@ pub(super) fn has_options(parameters: &Parameters) -> bool {
     let options =
         ["strategy", "key", "answers", "priority", "idempotent", "hedged", "fresh", "heartbeat", "stream", "version"];
     options.into_iter().any(|name| parameters.all(name).next().is_some())
+}
+
+/// Whether the client may neither call the name nor publish on it. It is refused as a call, which is what most want.
+pub(super) fn is_denied(permit: &Permit, name: &str) -> bool {
+    !permit.may(Verb::Call, name) && !permit.may(Verb::Publish, name)
 }
 
 /// Whether the request asks for a response that goes on.

@@ -545,7 +545,9 @@ impl State {
         let is_resting = !balancer.is_empty() && balancer.is_resting();
         let why = match is_partial {
             true => "no provider takes calls, but a node that may have one has not answered",
-            false => "every provider has set its health to down, or has the weight 0",
+            false => {
+                "every provider that suits the call is down, or has the weight 0. A call that names an instance ignores its weight"
+            }
         };
         Unavailable {
             providers: balancer.len(),
