@@ -90,7 +90,6 @@ async def test_a_procedure_does_not_inherit_the_trace_of_the_handler_that_serves
     ("sent", "options", "passed_on"),
     [
         (TRACE, {"headers": {"traceparent": OTHER}}, {"traceparent": OTHER}),
-        (TRACE, {"parent": sinew.Request(headers={"traceparent": OTHER})}, {"traceparent": OTHER}),
         ({**TRACE, "tracestate": "a=" + "b" * 511}, {}, {"traceparent": PARENT}),
         ({"traceparent": f"cc{PARENT[2:]}-more"}, {}, {"traceparent": PARENT}),
         *[({"traceparent": wrong}, {}, {}) for wrong in (f"{PARENT}-", f"{PARENT}\n", PARENT.upper(), "")],
@@ -101,6 +100,14 @@ def test_which_trace_is_passed_on(sinew_client: sinew.blocking.Client, sent: Any
     sinew_client.serve("inner", headers_of)
     sinew_client.serve("outer", lambda: sinew_client.call("inner", result=dict, **options))
     assert sinew_client.call("outer", headers=sent, result=dict) == passed_on
+
+
+def test_the_trace_of_a_parent_takes_precedence(sinew_client: sinew.blocking.Client) -> None:
+    # Its deadline starts here, so it cannot be a parameter of the test.
+    parent = sinew.Request(headers={"traceparent": OTHER})
+    sinew_client.serve("inner", headers_of)
+    sinew_client.serve("outer", lambda: sinew_client.call("inner", result=dict, parent=parent))
+    assert sinew_client.call("outer", headers=TRACE, result=dict) == {"traceparent": OTHER}
 
 
 def test_the_spans_of_opentelemetry_join_the_trace(hub: sinew.blocking.Client, start: Any) -> None:
