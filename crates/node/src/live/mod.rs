@@ -9,7 +9,20 @@
 //! | `aggregator` | aggregates all nodes' reports into frames while this node has viewers |
 //!
 //! Reports are ordinary messages on reserved topics. A node with viewers subscribes to them, which is what makes the
-//! other nodes report. `docs/internals/paths/observe.md` follows an event through the code.
+//! other nodes report.
+//!
+//! ```text
+//!  every node                                             a node with viewers
+//!  publishes, calls ─► ring ─► $live.events, 100 ms ─┐
+//!                              $live.state,  500 ms ─┼─► Aggregate ─► Frame, 500 ms ─► /api/v1/live
+//!                              $inventory.2, 2 s    ─┘
+//!  counters ─► Recorder ─────► $history, on request ───► RealmHistory ───────────────► /api/v1/history
+//! ```
+//!
+//! Clients can neither publish on these topics nor subscribe to them, so an admitted node's reports about itself are
+//! trusted. Reports don't count as published, delivered, forwarded or dropped. Their queues have no health check,
+//! because a lagging live view should not make a node unready. Histories are added up by age, so the nodes' clocks need
+//! not agree.
 
 mod aggregator;
 mod history;
