@@ -1,4 +1,9 @@
 //! The publisher's side of attention: follows how often subscribers want a topic.
+//!
+//! Changes arrive at most every 100 ms, and the last change always arrives. A node that does not know another node's
+//! interval assumes 0. So an idle source that gets a subscriber on another node runs at its top rate until that node
+//! skips one of its messages. And when a subscriber without an interval loses its connection, the demand on other nodes
+//! stays 0 for up to 10 minutes, while the subscriber's node waits for it to return.
 
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -4,8 +4,10 @@
 //! delay. As in LEDBAT (RFC 6817), the least of these differences stands for a frame that has not waited. That alone
 //! cannot tell a backlog from a clock that has fallen behind, so the receiver also asks for the peer's time.
 //!
-//! At the edge of a radio's range, all first frames of a link may have waited. So a link to the same process begins with
-//! the offset of the previous link, until it has enough measurements of its own.
+//! At the edge of a radio's range, all first frames of a link may have waited. So a link to the same process begins
+//! with the offset of the previous link, until it has enough measurements of its own. During its first three round
+//! trips, a message can therefore arrive up to 0.7 s later than its time to live. After a virtual machine was paused,
+//! or the date of a TypeScript client was set forward, messages may be judged wrongly for about one round trip.
 
 /// The pause between an answer and the next question: after a message with a time to live, and before the first one.
 const ASK_IN_USE_MS: i64 = 1_000;

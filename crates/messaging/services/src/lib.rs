@@ -14,8 +14,8 @@
 //! clock.
 //!
 //! This crate reads from no connection. `sinew-peers` passes it the frames it receives, and this crate puts the frames
-//! to send into each connection's [`CallQueue`](sinew_connection::CallQueue). `docs/internals/paths/call.md` follows a call
-//! from its caller to its provider.
+//! to send into each connection's [`CallQueue`](sinew_connection::CallQueue). `docs/internals/paths/call.md` follows a
+//! call from its caller to its provider.
 
 #![warn(missing_docs)]
 

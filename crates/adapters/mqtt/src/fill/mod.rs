@@ -9,9 +9,10 @@
 //! only if the client has got it *after* the previous stored message on its topic, so the client ends on the stream's
 //! last value. The gap stays open for a while, because messages that have waited for an election are stored late.
 //!
-//! For No Local, a replay leaves out the messages that have both the session's publisher id and its mark. A message from
-//! before format 8 of the log has no mark, and is left out if it has the id. Release 0.1.4 used random ids for clients
-//! without a login, so its sessions replay to such subscriptions only what is stored more than 15 s after their arrival.
+//! For No Local, a replay leaves out the messages that have both the session's publisher id and its mark. A message
+//! from before format 8 of the log has no mark, and is left out if it has the id. Release 0.1.4 used random ids for
+//! clients without a login, so its sessions replay to such subscriptions only what is stored more than 15 s after their
+//! arrival.
 //!
 //! After a fault, nobody knows which messages a failed member of a shared subscription was given. So one member claims
 //! the dates of the gap, and replays what no member has acknowledged.

@@ -1,6 +1,8 @@
 //! Finds out whether a client has gone on at another node while this one has stalled with its writes.
 //!
 //! That node does not publish what this one has stored. If this one did so now, the old messages would follow newer ones.
+//! So the live subscribers get a loss instead, or a gap notice if the leader has changed. They still get an old message
+//! late if this node had already queued it for other nodes, or if the store does not answer for 3 s.
 
 use std::time::Duration;
 
