@@ -8,4 +8,7 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     exercise::exercise(input);
     let _ = sinew_wire::retained::Record::decode(&mut &input[..]);
     let _ = sinew_wire::spread::Note::decode(&mut &input[..]);
+
+    let mut stamps = sinew_wire::stamps::StampReader::new(input);
+    while let Ok(Some(_)) = stamps.read() {}
 });

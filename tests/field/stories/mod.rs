@@ -8,6 +8,7 @@ mod large;
 mod machine;
 mod paths;
 mod seeds;
+mod slow_neighbour;
 mod steering;
 mod thin;
 mod visitors;

@@ -59,6 +59,7 @@ pub mod rollout;
 pub mod round_trip;
 mod service;
 pub mod spread;
+pub mod stamps;
 pub mod stream;
 mod subscribe;
 mod timing;

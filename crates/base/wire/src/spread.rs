@@ -12,13 +12,45 @@
 //! 7 Flushed   number u64
 //! 8 HandOver
 //! 9 TakenOver
+//! 10 List     number u64 | with_recent u8 | place | 256 sums u64
+//! 11 Stamps   number u64 | has_next u8 | [place] | list_len u32 | list
+//!
+//! place       walk u32 | topic_len u16 | topic
 //! ```
+//!
+//! Only nodes with [`crate::Features::RELEASE_0_2_0`] may get the kinds 10 and 11.
 
 use bytes::{BufMut, BytesMut};
 
 use crate::cursor::Cursor;
 use crate::retained::{Record, Stamp};
 use crate::{DecodeError, PeerId};
+
+/// The most bytes of the list in a [`Note::Stamps`].
+pub const MAX_LIST: usize = 512 << 10;
+
+/// Where a page of stamps begins. Only the node that lists the stamps knows what it means.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Place<'a> {
+    /// One of that node's walks through its tables.
+    pub walk: u32,
+    /// The first topic in that walk.
+    pub topic: &'a str,
+}
+
+impl<'a> Place<'a> {
+    /// Before all stamps.
+    pub const START: Self = Self { walk: u32::MAX, topic: "" };
+
+    fn encode(self, out: &mut BytesMut) {
+        out.put_u32_le(self.walk);
+        put_topic(self.topic, out);
+    }
+
+    fn decode(cursor: &mut Cursor<'a>) -> Result<Self, DecodeError> {
+        Ok(Self { walk: cursor.u32()?, topic: topic(cursor)? })
+    }
+}
 
 /// Why a version of a value is sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,16 +79,16 @@ pub enum Note<'a> {
         /// The total of the sender's digest.
         sum: u64,
     },
-    /// Accepts a repair.
+    /// Accepts a repair from a node that cannot answer a [`Note::List`].
     Digest {
         /// As in the offer.
         with_recent: bool,
         /// The sender's digest.
         sums: &'a [[u8; 8]; 256],
     },
-    /// Ends a repair.
+    /// Ends the answer to a [`Note::Digest`].
     Repaired,
-    /// Asks for a [`Note::Flushed`] with this number.
+    /// Asks for a [`Note::Flushed`] with this number, which is never 0.
     Flush(u64),
     /// Follows all messages that were queued when the [`Note::Flush`] arrived.
     Flushed(u64),
@@ -64,6 +96,26 @@ pub enum Note<'a> {
     HandOver,
     /// The sender is not closing, and takes care that these updates spread.
     TakenOver,
+    /// Asks for a page of the stamps in the sums that differ.
+    List {
+        /// Comes back in the answer. A repeated request has the same number.
+        number: u64,
+        /// As in [`Note::Compare`].
+        with_recent: bool,
+        /// [`Place::START`], or what the previous page has named.
+        from: Place<'a>,
+        /// The sender's digest.
+        sums: &'a [[u8; 8]; 256],
+    },
+    /// Answers a [`Note::List`].
+    Stamps {
+        /// As in the request.
+        number: u64,
+        /// `None` on the last page.
+        next: Option<Place<'a>>,
+        /// A list of [stamps](crate::stamps), not validated.
+        list: &'a [u8],
+    },
 }
 
 impl<'a> Note<'a> {
@@ -103,6 +155,23 @@ impl<'a> Note<'a> {
             }
             Self::HandOver => out.put_u8(8),
             Self::TakenOver => out.put_u8(9),
+            Self::List { number, with_recent, from, sums } => {
+                out.put_u8(10);
+                out.put_u64_le(number);
+                out.put_u8(with_recent.into());
+                from.encode(out);
+                out.put_slice(sums.as_flattened());
+            }
+            Self::Stamps { number, next, list } => {
+                out.put_u8(11);
+                out.put_u64_le(number);
+                out.put_u8(next.is_some().into());
+                if let Some(next) = next {
+                    next.encode(out);
+                }
+                out.put_u32_le(list.len() as u32);
+                out.put_slice(list);
+            }
         }
     }
 
@@ -122,16 +191,25 @@ impl<'a> Note<'a> {
             }
             2 => Self::Want(cause(&mut cursor)?, topic(&mut cursor)?),
             3 => Self::Compare { with_recent: cursor.u8()? != 0, sum: cursor.u64()? },
-            4 => {
-                let with_recent = cursor.u8()? != 0;
-                let sums = cursor.bytes(256 * 8, "digest")?.as_chunks().0.first_chunk();
-                Self::Digest { with_recent, sums: sums.ok_or(DecodeError::Truncated("digest"))? }
-            }
+            4 => Self::Digest { with_recent: cursor.u8()? != 0, sums: sums(&mut cursor)? },
             5 => Self::Repaired,
             6 => Self::Flush(cursor.u64()?),
             7 => Self::Flushed(cursor.u64()?),
             8 => Self::HandOver,
             9 => Self::TakenOver,
+            10 => {
+                let (number, with_recent) = (cursor.u64()?, cursor.u8()? != 0);
+                Self::List { number, with_recent, from: Place::decode(&mut cursor)?, sums: sums(&mut cursor)? }
+            }
+            11 => {
+                let number = cursor.u64()?;
+                let next = (cursor.u8()? != 0).then(|| Place::decode(&mut cursor)).transpose()?;
+                let len = cursor.u32()? as usize;
+                if len > MAX_LIST {
+                    return Err(DecodeError::invalid("list of stamps", "is longer than 512 KiB"));
+                }
+                Self::Stamps { number, next, list: cursor.bytes(len, "list of stamps")? }
+            }
             _ => return Err(DecodeError::invalid("kind of a note", "is unknown")),
         };
 
@@ -148,6 +226,10 @@ fn put_topic(topic: &str, out: &mut BytesMut) {
 fn topic<'a>(cursor: &mut Cursor<'a>) -> Result<&'a str, DecodeError> {
     let len = cursor.u16()?;
     cursor.str(len.into(), "topic")
+}
+
+fn sums<'a>(cursor: &mut Cursor<'a>) -> Result<&'a [[u8; 8]; 256], DecodeError> {
+    cursor.bytes(256 * 8, "digest")?.as_chunks().0.first_chunk().ok_or(DecodeError::Truncated("digest"))
 }
 
 fn cause(cursor: &mut Cursor<'_>) -> Result<Cause, DecodeError> {

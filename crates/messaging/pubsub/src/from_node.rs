@@ -142,8 +142,11 @@ impl Inbound {
     }
 
     /// Takes the features that the node has announced on its link.
-    pub const fn set_features(&mut self, features: Features) {
+    pub fn set_features(&mut self, features: Features) {
         self.may_pause = features.contains(Features::RELEASE_0_2_0);
+        if self.remote.features.set(features).is_ok() {
+            self.hub.spread.lock().wake();
+        }
     }
 
     /// Bytes that the other node may have in flight, for the handshake of a new link.

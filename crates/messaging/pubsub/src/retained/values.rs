@@ -125,6 +125,10 @@ impl Walk {
         self.next.is_none()
     }
 
+    pub(crate) fn skip_to(&mut self, topic: &[u8]) {
+        self.next = Some(topic.into());
+    }
+
     pub(crate) fn rewind(&mut self) {
         self.next = Some(self.prefix.clone());
     }

@@ -10,6 +10,8 @@ use sinew_wire::spread::{Cause, Note};
 use tokio::task::yield_now;
 use tokio::time::timeout_at;
 
+use super::comparison::Comparison;
+use super::comparisons::HEAD_START;
 use super::held::Version;
 use super::repairs::Offered;
 use super::state::{Contact, Replicas, Spread, is_gone};
@@ -68,6 +70,7 @@ impl PubSub {
         let deadlines = [
             spread.ask_heir(&read, now),
             hub.advance_contacts(&mut spread, now),
+            hub.advance_comparisons(&mut spread, now),
             hub.review_progress(&mut spread, now),
             hub.advance_repairs(&mut spread, now),
             advance_wanted(&mut spread, now),
@@ -104,12 +107,66 @@ impl Hub {
                 next,
                 confirm_flush(contact, now),
                 contact.held.advance(&contact.outbox.flight, is_missing, last_flush, released, now),
+                contact.outbox.advance_listing(now),
                 contact.outbox.advance(&read, now),
             ];
             next = deadlines.into_iter().flatten().min();
             contact.is_needed()
         });
         next
+    }
+
+    fn advance_comparisons(&self, spread: &mut Spread, now: Instant) -> Option<Instant> {
+        if spread.comparisons.is_empty() {
+            return None;
+        }
+
+        let read = self.reader(spread);
+        let lacks = |topic: &Topic, stamp| read(topic).is_none_or(|last| last.stamp() < stamp);
+        let sums = &self.persistence.sums;
+        let Spread { comparisons, members, repairs, catch_up, wanted, is_closing, .. } = spread;
+
+        comparisons.retain(|comparison| {
+            let (by, with_recent) = (comparison.remote.node(), comparison.with_recent);
+            let is_member = members.get(&by).is_some_and(|member| member.number == comparison.remote.number);
+            if !is_member || is_gone(&comparison.remote) {
+                return false;
+            }
+            if comparison.remote.lists_stamps() == Some(false) {
+                repairs.add(Offered { by, sum: None, with_recent });
+                return false;
+            }
+
+            let is_finished = comparison.review(&lacks);
+            if is_finished && with_recent {
+                catch_up.repaired(by);
+            }
+            !is_finished
+        });
+        if *is_closing {
+            return None;
+        }
+
+        while let Some(Offered { by, sum, with_recent }) = comparisons.next_offer(now) {
+            let is_useful = sum != Some(sums.total()) || (with_recent && catch_up.has_begun(&by));
+            let Some(remote) = members.get(&by).filter(|remote| is_useful && !is_gone(remote)) else { continue };
+            if remote.lists_stamps() == Some(false) {
+                repairs.add(Offered { by, sum, with_recent });
+                continue;
+            }
+
+            comparisons.begin(Comparison::new(Arc::clone(remote), with_recent, now));
+            if with_recent {
+                catch_up.compares(by, now);
+            }
+        }
+
+        for (peer, notes) in comparisons.requests(sums, &lacks, wanted, now) {
+            if let Some(contact) = spread.contact_of(peer, now) {
+                contact.outbox.flight.send_notes(&notes, now);
+            }
+        }
+        (!spread.comparisons.is_empty()).then_some(now + HEAD_START / 2)
     }
 
     fn advance_repairs(&self, spread: &mut Spread, now: Instant) -> Option<Instant> {
@@ -120,7 +177,7 @@ impl Hub {
             |offered: &Offered| spread.members.contains_key(&offered.by) && offered.sum != Some(sums.total());
 
         // Another repair would only offer the values that are on their way.
-        if spread.wanted.has_repairs() {
+        if spread.wanted.has_repairs() || spread.comparisons.has_supplier() {
             return None;
         }
 

@@ -16,6 +16,8 @@ enum Transfer {
     Running,
     /// This node has missed values since the running repair began, so the end of that repair proves nothing.
     Spoiled,
+    /// It brings all values, but may leave out the deletion of a topic that this node has got from another neighbour.
+    Unconfirmed,
     Finished,
 }
 
@@ -23,24 +25,55 @@ enum Transfer {
 pub(super) struct CatchUp {
     /// At most one for each member. Nothing is known of the values of a member without an entry.
     transfers: HashMap<PeerId, Transfer>,
+    /// The members that have sent all their values since they were last doubted, and whether they were asked again.
+    complete: HashMap<PeerId, bool>,
     since: Option<Instant>,
 }
 
 impl CatchUp {
     /// This node has asked for a repair with all values. A neighbour that is still sending one ignores that.
     pub(super) fn asked(&mut self, sender: PeerId, now: Instant) {
-        if self.transfers.get(&sender) != Some(&Transfer::Spoiled) {
+        if !matches!(self.transfers.get(&sender), Some(Transfer::Spoiled | Transfer::Unconfirmed)) {
             self.transfers.insert(sender, Transfer::Running);
         }
+        self.complete.entry(sender).and_modify(|was_asked_again| *was_asked_again = true);
         self.since.get_or_insert(now);
+    }
+
+    /// This node has begun to compare the stamps of all values. No earlier request can end that comparison.
+    pub(super) fn compares(&mut self, sender: PeerId, now: Instant) {
+        self.transfers.remove(&sender);
+        self.asked(sender, now);
     }
 
     pub(super) fn repaired(&mut self, sender: PeerId) {
         match self.transfers.get(&sender) {
             Some(Transfer::Running) => _ = self.transfers.insert(sender, Transfer::Finished),
-            Some(Transfer::Spoiled) => _ = self.transfers.remove(&sender),
-            Some(Transfer::Finished) | None => {}
+            Some(Transfer::Unconfirmed) => _ = self.transfers.remove(&sender),
+            Some(Transfer::Spoiled) => {
+                self.transfers.remove(&sender);
+                return;
+            }
+            Some(Transfer::Finished) | None => return,
         }
+        self.complete.entry(sender).or_default();
+    }
+
+    /// A repair has brought the value of a topic that had none. A digest has no deletions, so a neighbour that has
+    /// deleted this topic may have seemed equal, and has to be asked again.
+    ///
+    /// What a repeated repair brings is a later update. In a realm that keeps adding topics, the asking would never end.
+    pub(super) fn got_new_topic(&mut self, from: PeerId) {
+        if self.complete.get(&from) == Some(&true) {
+            return;
+        }
+
+        self.transfers.retain(|sender, transfer| {
+            if *sender != from && *transfer == Transfer::Running {
+                *transfer = Transfer::Unconfirmed;
+            }
+            *sender == from || *transfer != Transfer::Finished
+        });
     }
 
     /// A neighbour has the same values as this node.
@@ -51,6 +84,7 @@ impl CatchUp {
 
     /// This node may have missed values of the members that are `concerned`.
     pub(super) fn doubt(&mut self, concerned: impl Fn(&PeerId) -> bool) {
+        self.complete.retain(|sender, _| !concerned(sender));
         self.transfers.retain(|sender, transfer| {
             !concerned(sender) || std::mem::replace(transfer, Transfer::Spoiled) != Transfer::Finished
         });
@@ -64,6 +98,10 @@ impl CatchUp {
 
     pub(super) fn has_finished(&self, sender: &PeerId) -> bool {
         self.transfers.get(sender) == Some(&Transfer::Finished)
+    }
+
+    pub(super) fn has_begun(&self, sender: &PeerId) -> bool {
+        self.transfers.get(sender).is_some_and(|transfer| *transfer != Transfer::Finished)
     }
 
     /// Ends the catch-up if nothing more is to come.
@@ -80,6 +118,7 @@ impl CatchUp {
 
     pub(super) fn retain(&mut self, is_member: impl Fn(&PeerId) -> bool) {
         self.transfers.retain(|sender, _| is_member(sender));
+        self.complete.retain(|sender, _| is_member(sender));
     }
 
     pub(super) fn is_long(&self, now: Instant) -> bool {
@@ -115,6 +154,22 @@ mod tests {
         catch_up.asked(id(1), now);
         catch_up.repaired(id(1));
         assert!(catch_up.has_finished(&id(1)));
+    }
+
+    #[test]
+    fn neighbours_that_keep_bringing_new_topics_are_asked_at_most_twice() {
+        let now = sinew_connection::clock::now();
+        let mut catch_up = CatchUp::default();
+        let mut repairs = Vec::new();
+        for number in [1, 2, 3].repeat(5) {
+            if !catch_up.has_finished(&id(number)) {
+                catch_up.compares(id(number), now);
+                catch_up.got_new_topic(id(number));
+                catch_up.repaired(id(number));
+                repairs.push(number);
+            }
+        }
+        assert_eq!(repairs, [1, 2, 3, 1, 2]);
     }
 
     #[test]

@@ -26,9 +26,9 @@ const MAX_BATCHES: usize = 2;
 
 /// A batch has what the link has lately carried in [`BATCH_TIME`]. The receiver sees nothing of a batch until all of it
 /// has arrived, and would ask another neighbour for the same values if that took too long.
-const LEAST_BATCH_BYTES: usize = 16 << 10;
+pub(super) const LEAST_BATCH_BYTES: usize = 16 << 10;
 const MOST_BATCH_BYTES: usize = 256 << 10;
-const BATCH_TIME: Duration = Duration::from_secs(1);
+pub(super) const BATCH_TIME: Duration = Duration::from_secs(1);
 
 /// Copies travel among the live messages only while they are too few to delay those. The bytes allowed for that grow with
 /// what the node acknowledges within [`FAST`], and fall to the least when it takes longer than [`SLOW`].
@@ -54,16 +54,24 @@ struct Counts {
     batches: AtomicUsize,
     bytes: AtomicUsize,
     own_updates: AtomicUsize,
+    stamp_pages: AtomicUsize,
     prompt_bytes: AtomicUsize,
     batch_bytes: AtomicUsize,
     work: Arc<Notify>,
+}
+
+/// What a message counts for until it is acknowledged or lost.
+#[derive(Debug, Clone, Copy, Default)]
+struct Contents {
+    own_updates: usize,
+    stamp_pages: usize,
 }
 
 /// Owns the bytes of a message, so it is dropped when that message is acknowledged or lost.
 struct Tracked {
     entries: Bytes,
     is_batch: bool,
-    own_updates: usize,
+    contents: Contents,
     queued: Instant,
     /// Its own bytes, and the unacknowledged ones that it was queued behind.
     in_flight: usize,
@@ -79,7 +87,8 @@ impl AsRef<[u8]> for Tracked {
 impl Drop for Tracked {
     fn drop(&mut self) {
         self.counts.bytes.fetch_sub(self.entries.len(), Relaxed);
-        self.counts.own_updates.fetch_sub(self.own_updates, Relaxed);
+        self.counts.own_updates.fetch_sub(self.contents.own_updates, Relaxed);
+        self.counts.stamp_pages.fetch_sub(self.contents.stamp_pages, Relaxed);
         let taken = clock::now().saturating_duration_since(self.queued);
         if taken > SLOW {
             self.counts.prompt_bytes.store(LEAST_PROMPT_BYTES, Relaxed);
@@ -116,6 +125,16 @@ impl Flight {
         self.counts.own_updates.load(Relaxed)
     }
 
+    /// Whether a page of stamps is unacknowledged.
+    pub(super) fn has_stamps(&self) -> bool {
+        self.counts.stamp_pages.load(Relaxed) > 0
+    }
+
+    /// Whether an acknowledgement was [`SLOW`], and the link has not been fast since.
+    pub(super) fn is_slow(&self) -> bool {
+        self.counts.prompt_bytes.load(Relaxed) <= LEAST_PROMPT_BYTES
+    }
+
     pub(super) fn has_room(&self) -> bool {
         self.counts.batches.load(Relaxed) < MAX_BATCHES
     }
@@ -135,7 +154,7 @@ impl Flight {
         note.encode(&mut notes);
 
         let own_updates = usize::from(matches!(note, Note::Value(Cause::Own, _)));
-        self.send(&notes, own_updates, instance, Priority::Normal, now);
+        self.send(&notes, Contents { own_updates, stamp_pages: 0 }, instance, Priority::Normal, now);
     }
 
     /// Sends a note that the other node is waiting for.
@@ -143,22 +162,35 @@ impl Flight {
         self.send_promptly(note, SINGLES, now);
     }
 
-    /// Sends notes that give way to live messages.
-    pub(super) fn send_batch(&self, notes: &[u8], own_updates: usize, now: Instant) {
-        self.send(notes, own_updates, BATCHES, Priority::Background, now);
+    /// Sends several notes that the other node is waiting for.
+    pub(super) fn send_notes(&self, notes: &[u8], now: Instant) {
+        self.send(notes, Contents::default(), SINGLES, Priority::Normal, now);
     }
 
-    fn send(&self, notes: &[u8], own_updates: usize, instance: u64, priority: Priority, now: Instant) {
+    /// Sends a page of stamps as a batch. It needs no room, because the other node asks for one page at a time.
+    pub(super) fn send_stamps(&self, page: &Note<'_>, now: Instant) {
+        let mut notes = BytesMut::new();
+        page.encode(&mut notes);
+        self.send(&notes, Contents { own_updates: 0, stamp_pages: 1 }, BATCHES, Priority::Background, now);
+    }
+
+    /// Sends notes that give way to live messages.
+    pub(super) fn send_batch(&self, notes: &[u8], own_updates: usize, now: Instant) {
+        self.send(notes, Contents { own_updates, stamp_pages: 0 }, BATCHES, Priority::Background, now);
+    }
+
+    fn send(&self, notes: &[u8], contents: Contents, instance: u64, priority: Priority, now: Instant) {
         let entries = entry_of(notes);
         let is_batch = priority == Priority::Background;
         let earlier = self.counts.bytes.fetch_add(entries.len(), Relaxed);
         // A prompt message overtakes the batches.
         let has_batches = self.counts.batches.fetch_add(is_batch.into(), Relaxed) > 0;
         let in_flight = entries.len() + if has_batches { 0 } else { earlier };
-        self.counts.own_updates.fetch_add(own_updates, Relaxed);
+        self.counts.own_updates.fetch_add(contents.own_updates, Relaxed);
+        self.counts.stamp_pages.fetch_add(contents.stamp_pages, Relaxed);
 
         let counts = Arc::clone(&self.counts);
-        let entries = Bytes::from_owner(Tracked { entries, is_batch, own_updates, queued: now, in_flight, counts });
+        let entries = Bytes::from_owner(Tracked { entries, is_batch, contents, queued: now, in_flight, counts });
         if let Some(message) = message(TOPIC.clone(), entries, instance, priority, &self.shared, now) {
             self.remote.push(message);
         }

@@ -7,9 +7,12 @@
 
 mod advance;
 mod catch_up;
+mod comparison;
+mod comparisons;
 mod flight;
 mod hand_over;
 mod held;
+mod listing;
 mod outbox;
 mod progress;
 mod receive;

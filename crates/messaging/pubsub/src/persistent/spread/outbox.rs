@@ -9,17 +9,18 @@ use sinew_wire::retained::Stamp;
 use sinew_wire::spread::{Cause, Note};
 
 use super::flight::Flight;
-use crate::persistent::digest::Differences;
+use super::listing::Listing;
+use crate::persistent::digest::{Differences, PAGES_PER_TURN};
 use crate::retained::value::Value;
 
 /// A larger value is offered first, because the node may get it from several neighbours.
 const SMALL_VALUE: usize = 1 << 10;
 
+/// The same on a slow link. Its node would otherwise fill the link with values that its faster neighbours have already.
+const TINY_VALUE: usize = 256;
+
 /// Updates are passed on at most this often, so the number of frames does not grow with the number of updates.
 const PASS_ON_EVERY: Duration = Duration::from_secs(1);
-
-/// The pages of values that a repair searches before it lets other tasks run.
-const PAGES_PER_TURN: usize = 8;
 
 /// Why a topic is in the outbox.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,18 +47,20 @@ impl Reason {
         self.stamp().is_none_or(|new| old.stamp().is_some_and(|old| old < new))
     }
 
-    fn note(self, value: &Value) -> Note<'_> {
+    fn note(self, value: &Value, is_link_slow: bool) -> Note<'_> {
         match self {
             Self::Own(_) => Note::Value(Cause::Own, value.exported()),
             Self::Forwarded(stamp) => Note::Offer(Cause::Update, stamp, value.topic()),
-            Self::PassOn(_) => value_or_offer(Cause::Update, value),
+            Self::PassOn(_) => {
+                value_or_offer(Cause::Update, value, if is_link_slow { TINY_VALUE } else { SMALL_VALUE })
+            }
             Self::Wanted(cause) => Note::Value(cause, value.exported()),
         }
     }
 }
 
-fn value_or_offer(cause: Cause, value: &Value) -> Note<'_> {
-    match value.entry_bytes() <= SMALL_VALUE {
+fn value_or_offer(cause: Cause, value: &Value, most_bytes: usize) -> Note<'_> {
+    match value.entry_bytes() <= most_bytes {
         true => Note::Value(cause, value.exported()),
         false => Note::Offer(cause, value.stamp(), value.topic()),
     }
@@ -73,6 +76,10 @@ pub(super) struct Outbox {
     later_at: Instant,
     /// The bound of each list. Further topics are left to a repair.
     max_topics: usize,
+    /// The page of stamps that the node has asked for, and the number of its last request.
+    listing: Option<Listing>,
+    last_listed: Option<u64>,
+    /// The repair of a node that does not compare stamps.
     pub(super) repair: Option<Differences>,
     /// Updates and a repair take turns.
     is_repairs_turn: bool,
@@ -88,6 +95,8 @@ impl Outbox {
             later: LruCache::unbounded(),
             later_at: now,
             max_topics,
+            listing: None,
+            last_listed: None,
             repair: None,
             is_repairs_turn: false,
             repair_bytes: 0,
@@ -99,7 +108,7 @@ impl Outbox {
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        self.len() == 0 && self.repair.is_none() && self.flight.is_empty()
+        self.len() == 0 && self.listing.is_none() && self.repair.is_none() && self.flight.is_empty()
     }
 
     /// Returns whether [`Self::advance`] must be called.
@@ -127,6 +136,22 @@ impl Outbox {
         if self.later.peek(topic).is_some_and(|reason| reason.stamp() <= Some(stamp)) {
             self.later.pop(topic);
         }
+    }
+
+    /// Begins a page of stamps, unless the node has repeated a request whose answer is on its way.
+    pub(super) fn list(&mut self, number: u64, differences: Differences) {
+        let is_repeated = self.last_listed.replace(number) == Some(number);
+        if !is_repeated || (self.listing.is_none() && !self.flight.has_stamps()) {
+            self.listing = Some(Listing::new(number, differences));
+        }
+    }
+
+    /// Goes on with the page of stamps, ahead of all that is due. Returns when to call this again.
+    pub(super) fn advance_listing(&mut self, now: Instant) -> Option<Instant> {
+        let Some(bytes) = self.listing.as_mut()?.advance(&self.flight, now) else { return Some(now) };
+        self.repair_bytes += bytes as u64;
+        self.listing = None;
+        None
     }
 
     /// Sends what there is room for. Returns when to call this again, if that does not depend on the link.
@@ -182,7 +207,7 @@ impl Outbox {
                     self.repair_bytes += value.encoded().len() as u64;
                 }
                 own_updates += usize::from(matches!(reason, Reason::Own(_)));
-                reason.note(&value).encode(&mut batch);
+                reason.note(&value, self.flight.is_slow()).encode(&mut batch);
             }
 
             if newer.is_some() {
@@ -206,7 +231,7 @@ impl Outbox {
             };
 
             for value in &page {
-                value_or_offer(Cause::Repair, value).encode(&mut batch);
+                value_or_offer(Cause::Repair, value, SMALL_VALUE).encode(&mut batch);
                 if batch.len() >= self.flight.batch_bytes() {
                     self.send_repair_batch(&batch.split(), now);
                 }

@@ -39,24 +39,43 @@ impl PubSub {
     }
 }
 
+impl Spread {
+    /// Returns whether any neighbour has yet to show that it has nothing newer.
+    fn ask_for_repairs(&mut self) -> bool {
+        let mut may_repair = self.repairs.deadline().is_none() && !self.wanted.has_repairs();
+        let mut is_uncompared = false;
+        for (&by, contact) in &self.contacts {
+            if !contact.is_neighbour || self.catch_up.has_finished(&by) {
+                continue;
+            }
+            is_uncompared = true;
+
+            let request = Offered { by, sum: None, with_recent: true };
+            if contact.outbox.flight.remote.lists_stamps() == Some(false) {
+                if std::mem::take(&mut may_repair) {
+                    self.repairs.add(request);
+                }
+            } else if !self.comparisons.covers(by) {
+                self.comparisons.add(request);
+            }
+        }
+        is_uncompared
+    }
+}
+
 impl Hub {
-    /// Updates [`Spread::progress`], and queues the next repair that it depends on. Returns when to call it again.
+    /// Updates [`Spread::progress`], and queues the repairs that it depends on. Returns when to call it again.
     pub(crate) fn review_progress(&self, spread: &mut Spread, now: Instant) -> Option<Instant> {
         if spread.progress.receiver_count() == 0 {
             spread.progress.send_replace(Progress::Waiting);
             return None;
         }
 
-        let is_unfinished = |peer: &&PeerId| !spread.catch_up.has_finished(peer);
-        let neighbours = spread.contacts.iter().filter(|(_, contact)| contact.is_neighbour);
-        let uncompared = neighbours.map(|(peer, _)| peer).find(is_unfinished).copied();
-        if let Some(by) = uncompared.filter(|_| spread.repairs.deadline().is_none() && !spread.wanted.has_repairs()) {
-            spread.repairs.add(Offered { by, sum: None, with_recent: true });
-        }
+        let is_uncompared = spread.ask_for_repairs();
 
         // Values that are still on their way delay only the end of a catch-up. A busy realm always has some.
         let was_complete = *spread.progress.borrow() == Progress::Complete;
-        let is_receiving = spread.wanted.len() + spread.released.len() > 0
+        let is_receiving = spread.wanted.len() + spread.released.len() + spread.storing > 0
             || spread.contacts.values().any(|contact| contact.held.len() > 0);
         let lacks_neighbours =
             spread.neighbours.is_empty() && self.nodes.read().values().any(|remote| !is_gone(remote));
@@ -64,17 +83,13 @@ impl Hub {
         let is_settling = is_receiving && !was_complete;
         let progress = if spread.is_cut_off {
             Progress::Incomplete
-        } else if self.realm.interest() != RealmInterest::Known
-            || uncompared.is_some()
-            || lacks_neighbours
-            || is_settling
-        {
+        } else if self.realm.interest() != RealmInterest::Known || is_uncompared || lacks_neighbours || is_settling {
             Progress::Waiting
         } else {
             Progress::Complete
         };
 
         spread.progress.send_if_modified(|old| std::mem::replace(old, progress) != progress);
-        (is_settling || uncompared.is_some()).then_some(now + POLL)
+        (is_settling || is_uncompared).then_some(now + POLL)
     }
 }

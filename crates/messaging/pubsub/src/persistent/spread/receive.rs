@@ -3,19 +3,22 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use sinew_core::Progress;
 use sinew_topic::Topic;
 use sinew_wire::entry::Entries;
 use sinew_wire::retained::{Record, Stamp};
-use sinew_wire::spread::{Cause, Note};
+use sinew_wire::spread::{Cause, Note, Place};
+use sinew_wire::stamps::{StampReader, Stamped};
 use sinew_wire::{PeerId, Refusal};
 
+use super::comparison::Newer;
 use super::held::Version;
 use super::outbox::Reason;
 use super::repairs::Offered;
-use super::state::is_gone;
+use super::state::{Spread, is_gone};
 use crate::hub::Hub;
 use crate::node::Remote;
-use crate::persistent::digest::Differences;
+use crate::persistent::digest::{Differences, Digest};
 use crate::persistent::merge::{Source, checked_topic};
 use crate::retained::value::{Value, wall_clock};
 
@@ -48,6 +51,9 @@ impl Hub {
                         let topic = checked_topic(topic)?;
                         self.receive_version(&Version { topic, stamp, cause, from: remote.node(), value: None }, now);
                     }
+                    Note::Stamps { number, next, list } => {
+                        self.receive_stamps(number, next, list, remote.node(), now)?
+                    }
                     // This node will ask again.
                     Note::Flushed(_) if is_blocked => {}
                     note => self.receive_request(&note, remote, now)?,
@@ -67,13 +73,16 @@ impl Hub {
                 if sum == self.persistence.sums.total() {
                     spread.catch_up.found_equal(remote.node());
                 }
-                spread.repairs.add(Offered { by: remote.node(), sum: Some(sum), with_recent });
+                spread.add_repair(Offered { by: remote.node(), sum: Some(sum), with_recent });
             }
             Note::Digest { with_recent, sums } => {
-                let min_age = if with_recent { Duration::ZERO } else { spread.transit_time() };
-                let ours = self.persistence.sums.digest();
-                let differences = Differences::new(&spread.tables, &ours, sums, min_age);
+                let differences = self.differences(&spread, sums, with_recent);
                 spread.contact(remote, now).outbox.repair.get_or_insert(differences);
+            }
+            Note::List { number, with_recent, from, sums } => {
+                let mut differences = self.differences(&spread, sums, with_recent);
+                differences.skip_to(from);
+                spread.contact(remote, now).outbox.list(number, differences);
             }
             Note::Repaired => {
                 spread.catch_up.repaired(remote.node());
@@ -86,10 +95,39 @@ impl Hub {
             Note::Flushed(number) => spread.contact(remote, now).held.flushed(number),
             Note::HandOver => spread.take_over(remote, now),
             Note::TakenOver => spread.end_hand_over(),
-            Note::Value(..) | Note::Offer(..) => {}
+            Note::Value(..) | Note::Offer(..) | Note::Stamps { .. } => {}
         }
 
         spread.work.notify_one();
+        Ok(())
+    }
+
+    fn differences(&self, spread: &Spread, theirs: &Digest, with_recent: bool) -> Differences {
+        let min_age = if with_recent { Duration::ZERO } else { spread.transit_time() };
+        Differences::new(&spread.tables, &self.persistence.sums.digest(), theirs, min_age)
+    }
+
+    fn receive_stamps(
+        &self,
+        number: u64,
+        next: Option<Place<'_>>,
+        list: &[u8],
+        from: PeerId,
+        now: Instant,
+    ) -> Result<(), Refusal> {
+        let (mut stamps, mut newer) = (StampReader::new(list), Vec::new());
+        while let Some(Stamped { topic, stamp, record_len }) = stamps.read()? {
+            let offer = Version { topic: checked_topic(topic)?, stamp, cause: Cause::Repair, from, value: None };
+            if self.lacks(&offer.topic, stamp) && !self.hold_back(&offer, now) {
+                newer.push(Newer { topic: offer.topic, stamp, bytes: record_len as usize });
+            }
+        }
+
+        let mut spread = self.spread.lock();
+        if let Some(comparison) = spread.comparisons.with(from).filter(|comparison| comparison.awaits_page(number)) {
+            comparison.take_page(newer, next, list.len(), now);
+            spread.wake();
+        }
         Ok(())
     }
 
@@ -117,10 +155,22 @@ impl Hub {
         }
 
         // Only now, or a view could be complete before it has the last value.
-        let request = version.value.as_ref().and_then(|_| self.spread.lock().wanted.answered(version, now));
-        if let Some(offer) = request.and_then(|request| request.next) {
+        if let Some(offer) = version.value.as_ref().and_then(|_| self.end_requests(version, now)) {
             self.accept(&offer, now);
         }
+    }
+
+    /// Ends the requests that a value answers. Returns the newest offer that has come since.
+    fn end_requests(&self, value: &Version, now: Instant) -> Option<Version> {
+        let mut spread = self.spread.lock();
+        // The copy of an update is dropped if there is no room to hold it back.
+        if value.cause == Cause::Repair
+            && let Some(comparison) = spread.comparisons.with(value.from)
+            && comparison.take_value(&value.topic, value.stamp, now)
+        {
+            spread.wake();
+        }
+        spread.wanted.answered(value, now)?.next
     }
 
     fn lacks(&self, topic: &Topic, stamp: Stamp) -> bool {
@@ -156,8 +206,11 @@ impl Hub {
         let Version { topic, stamp, cause, from, value } = version;
         let Some(value) = value else { return self.ask_for(version, now) };
 
-        let source = if *cause == Cause::Repair { Source::Repair } else { Source::CopyAlone };
-        if !self.merge(topic, value, source, now) {
+        let is_stored = match cause {
+            Cause::Repair => self.merge_repaired(topic, value, *from, now),
+            Cause::Own | Cause::Update => self.merge(topic, value, Source::CopyAlone, now),
+        };
+        if !is_stored {
             return;
         }
 
@@ -169,6 +222,24 @@ impl Hub {
             spread.compare_at = Some(now + REPAIR_ONWARD_AFTER);
             spread.work.notify_one();
         }
+    }
+
+    /// Returns whether the value was stored.
+    fn merge_repaired(&self, topic: &Topic, value: &Value, from: PeerId, now: Instant) -> bool {
+        let mut spread = self.spread.lock();
+        let last = spread.tables[self.shard_index(topic.as_str())].get(value.key());
+        let is_new = !value.is_deletion() && last.is_none_or(|last| last.is_deletion());
+        spread.storing += 1;
+        drop(spread);
+
+        let is_stored = self.merge(topic, value, Source::Repair, now);
+
+        let mut spread = self.spread.lock();
+        spread.storing -= 1;
+        if is_stored && is_new && *spread.progress.borrow() != Progress::Complete {
+            spread.catch_up.got_new_topic(from);
+        }
+        is_stored
     }
 
     fn ask_for(&self, offer: &Version, now: Instant) {

@@ -1,12 +1,13 @@
-//! The repairs that neighbours have offered. A node accepts one at a time, so it gets a missing value only once.
+//! The repairs from neighbours that cannot list their stamps, as in release 0.1.7. Such a neighbour sends its values
+//! unasked. A node accepts one of these repairs at a time, so it gets a missing value only once.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use sinew_wire::PeerId;
 
-/// The next repair begins if the current one is silent for this long.
-const SILENCE: Duration = Duration::from_secs(5);
+/// A request for a repair may have been lost if the neighbour is silent for this long.
+pub(super) const SILENCE: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Offered {
@@ -14,6 +15,14 @@ pub(super) struct Offered {
     /// `None` if this node has asked for the repair itself.
     pub(super) sum: Option<u64>,
     pub(super) with_recent: bool,
+}
+
+/// Keeps at most one offer of each member.
+pub(super) fn enqueue(offered: &mut VecDeque<Offered>, new: Offered) {
+    match offered.iter_mut().find(|old| old.by == new.by) {
+        Some(old) => *old = Offered { with_recent: old.with_recent || new.with_recent, ..new },
+        None => offered.push_back(new),
+    }
 }
 
 #[derive(Debug, Default)]
@@ -25,10 +34,7 @@ pub(super) struct Repairs {
 
 impl Repairs {
     pub(super) fn add(&mut self, new: Offered) {
-        match self.offered.iter_mut().find(|old| old.by == new.by) {
-            Some(old) => *old = Offered { with_recent: old.with_recent || new.with_recent, ..new },
-            None => self.offered.push_back(new),
-        }
+        enqueue(&mut self.offered, new);
     }
 
     pub(super) fn heard(&mut self, from: PeerId, now: Instant) {

@@ -12,10 +12,11 @@ use sinew_wire::spread::Note;
 use tokio::sync::{Notify, watch};
 
 use super::catch_up::CatchUp;
+use super::comparisons::Comparisons;
 use super::flight::Flight;
 use super::held::{Held, Version};
 use super::outbox::{Outbox, Reason};
-use super::repairs::Repairs;
+use super::repairs::{Offered, Repairs};
 use super::wanted::Wanted;
 use crate::node::Remote;
 use crate::retained::value::Value;
@@ -54,12 +55,15 @@ pub(crate) struct Spread {
     pub(super) contacts: HashMap<PeerId, Contact>,
     pub(super) wanted: Wanted,
     pub(super) check_wanted_at: Option<Instant>,
+    pub(super) comparisons: Comparisons,
     pub(super) repairs: Repairs,
     /// When to offer the neighbours a repair, because this node has got values that they may lack too.
     pub(super) compare_at: Option<Instant>,
     pub(super) last_flush: u64,
     /// Versions that are not held back any more.
     pub(super) released: Vec<Version>,
+    /// Repaired values that are being stored, and may yet show that a neighbour has to be asked again.
+    pub(super) storing: usize,
     /// Whether this node has caught up. Each view of retained values has a receiver.
     pub(crate) progress: watch::Sender<Progress>,
     pub(super) is_cut_off: bool,
@@ -119,10 +123,12 @@ impl Spread {
             contacts: HashMap::new(),
             wanted: Wanted::default(),
             check_wanted_at: None,
+            comparisons: Comparisons::default(),
             repairs: Repairs::default(),
             compare_at: None,
             last_flush: 0,
             released: Vec::new(),
+            storing: 0,
             progress: watch::Sender::default(),
             is_cut_off: false,
             catch_up: CatchUp::default(),
@@ -220,6 +226,14 @@ impl Spread {
         }
     }
 
+    /// Queues a repair of the kind that the other node can give.
+    pub(super) fn add_repair(&mut self, offered: Offered) {
+        match self.members.get(&offered.by).and_then(|remote| remote.lists_stamps()) {
+            Some(false) => self.repairs.add(offered),
+            Some(true) | None => self.comparisons.add(offered),
+        }
+    }
+
     /// How long an update takes to reach all nodes. A periodic repair leaves out younger ones.
     pub(super) const fn transit_time(&self) -> Duration {
         if self.passes_on { PASS_ON_TIME } else { Duration::from_secs(2) }
@@ -232,7 +246,7 @@ impl Spread {
     /// The number of values that are waiting to be sent, are held back, or were asked for.
     pub(crate) fn pending(&self) -> usize {
         let with_contacts = self.contacts.values().map(|contact| contact.outbox.len() + contact.held.len());
-        with_contacts.sum::<usize>() + self.wanted.len()
+        with_contacts.sum::<usize>() + self.wanted.len() + self.comparisons.len()
     }
 }
 

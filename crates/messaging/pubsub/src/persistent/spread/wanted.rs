@@ -15,7 +15,7 @@ const MAX_TOPICS: usize = 65_536;
 
 /// If a neighbour has answered no request for this long, another one is asked too. A large value can take that long on a
 /// thin link.
-const PATIENCE: Duration = Duration::from_secs(20);
+pub(super) const PATIENCE: Duration = Duration::from_secs(20);
 
 #[derive(Debug, Default)]
 pub(super) struct Wanted {
@@ -65,6 +65,11 @@ impl Wanted {
     /// Whether this node has asked for exactly this version.
     pub(super) fn awaits(&self, version: &Version) -> bool {
         self.requests.get(&version.topic).is_some_and(|request| request.stamp == version.stamp)
+    }
+
+    /// Whether this node has asked for this version or a newer one.
+    pub(super) fn includes(&self, topic: &Topic, stamp: Stamp) -> bool {
+        self.requests.get(topic).is_some_and(|request| request.stamp >= stamp)
     }
 
     /// Ends the request that this value answers.

@@ -1,6 +1,7 @@
 //! Forwarding between nodes: recipients, order and broken links.
 
 mod away;
+mod comparisons;
 mod confirmed;
 mod copies;
 mod interest;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 use sinew_pubsub::{ForwardConfig, PubSubConfig, Replicas, RetainedMark};
-use sinew_wire::Control;
+use sinew_wire::{Control, Features};
 
 use super::rt;
 use crate::support::mesh::{Mesh, node_id};
@@ -16,6 +16,9 @@ fn ring(size: usize) -> Mesh {
     for node in 0..size {
         mesh.nodes[node].service.hub.persist_sdk_values();
         set_heirs(&mesh, node, &[usize::from(node == 0)]);
+        for other in (0..size).filter(|other| *other != node) {
+            mesh.inbound(node, other).set_features(Features::RELEASE_0_2_0);
+        }
         mesh.connect(node, (node + 1) % size);
     }
     mesh

@@ -213,6 +213,11 @@ impl Mesh {
         self.peer(b, a).transit.iter().map(|(_, body)| body.len()).sum()
     }
 
+    /// The size of the frame from `a` that `b` reads next.
+    pub(crate) fn next_frame_bytes(&self, a: usize, b: usize) -> Option<usize> {
+        self.peer(b, a).transit.front().map(|(_, body)| HEADER_LEN + body.len())
+    }
+
     /// The token of the last run that `a` has written.
     pub(crate) fn token_on_the_way(&self, a: usize, b: usize) -> u64 {
         let (_, body) = self.peer(b, a).transit.back().expect("a frame is on its way");
