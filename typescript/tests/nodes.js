@@ -162,6 +162,11 @@ export function range(count) {
   return Array.from({ length: count }, (_, index) => index);
 }
 
+/** Returns a function that gives the same series of integers below a limit for the same seed. */
+export function random(seed) {
+  return (limit) => (seed = (seed * 48_271) % 0x7fff_ffff) % limit;
+}
+
 /** A promise with the method `resolve`. */
 export function latch() {
   let resolve;

@@ -1,7 +1,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { inspect } from 'node:util';
 import { bucket, outcome, publishDurable, read, stream } from 'sinew/store';
-import { all, Node, open, range, relay, take, texts, until } from './nodes.js';
+import { all, Node, open, random, range, relay, take, texts, until } from './nodes.js';
 
 const node = await new Node().start();
 
@@ -251,4 +252,54 @@ test('a view of a key that changes quickly stays live', async (t) => {
   await Promise.all(range(2000).map((number) => hot.put('key', String(number).padEnd(500))));
   await until(() => view.get().get('key')?.json() === 1999);
   assert.deepEqual([...states], ['live']);
+});
+
+test("every snapshot of a bucket's view keeps its entries, in the order in which their keys were added", async (t) => {
+  const keys = bucket(open(t, node), 'snapshots');
+  await keys.create({ keepLast: 50 });
+  const view = keys.view();
+  await until(() => view.get().state === 'live');
+
+  const [below, model, snapshots] = [random(2), new Map(), []];
+  for (const round of range(10)) {
+    const writes = range(30).map((step) => {
+      const [key, text] = [`key${below(40)}`, `${round}.${step}`];
+      if (below(3) === 0) return (model.delete(key), keys.delete(key));
+      return (model.set(key, text), keys.put(key, text));
+    });
+    model.set('round', `${round}`);
+    await Promise.all([...writes, keys.put('round', `${round}`)]);
+    await until(() => view.get().get('round')?.text === `${round}`);
+    snapshots.push([view.get(), [...model]]);
+  }
+
+  await view.close();
+  snapshots.push([view.get(), [...model]]);
+  for (const [snapshot, expected] of snapshots) {
+    const found = [...snapshot].map(([key, { text }]) => [key, text]);
+    assert.deepEqual([snapshot.size, found], [expected.length, expected]);
+  }
+});
+
+test('a snapshot reads like any map, and cannot be changed', async (t) => {
+  const keys = bucket(open(t, node), 'map');
+  for (const key of ['ann', 'ben']) await keys.put(key, key);
+  const view = keys.view();
+  await until(() => view.get().state === 'live');
+  const snapshot = view.get();
+  const [ann, ben] = snapshot.values();
+
+  const visited = [];
+  snapshot.forEach((...given) => visited.push(given));
+  assert.deepEqual(visited, [
+    [ann, 'ann', snapshot],
+    [ben, 'ben', snapshot],
+  ]);
+  assert.deepEqual(Object.fromEntries(snapshot), { ann, ben });
+  assert.deepEqual([snapshot.has('ann'), snapshot.has('eve'), snapshot.get(undefined)], [true, false, undefined]);
+  assert.equal(new Map(snapshot).get('ben'), ben);
+  assert.match(inspect(snapshot), /^Map\(2\) .*'ann' => .*state: 'live'/s);
+
+  assert.ok(snapshot instanceof Map);
+  for (const method of ['set', 'delete', 'clear']) assert.throws(() => snapshot[method]('ann'), TypeError);
 });

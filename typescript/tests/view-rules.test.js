@@ -8,7 +8,7 @@ import { FEATURES, readControl, RELEASE_017, writeControl } from '../dist/wire/c
 import { FrameSplitter } from '../dist/wire/frames.js';
 import { peerId } from '../dist/wire/peer.js';
 import { writeEntry } from '../dist/wire/runs.js';
-import { open, range, take, until } from './nodes.js';
+import { open, random, range, take, until } from './nodes.js';
 
 const KEY = new Uint8Array(32).fill(7);
 const PEER = peerId(KEY);
@@ -342,4 +342,46 @@ test('a view ends at its limit of bytes, which replaced values do not count towa
 
   show(value('large.18', 1, { payload }));
   await assert.rejects(view.ready(), { code: 'overloaded', message: /268435456 bytes/ });
+});
+
+test('every snapshot keeps its sorted entries, through random changes and expiries', async (t) => {
+  const { view, show, pass } = await scripted(t, ofValues);
+  const [below, model, snapshots] = [random(1), new Map(), []];
+  show(COMPLETE);
+
+  // A value expires in the middle of a minute, so the real time that the test takes does not matter.
+  for (let time = 1, minute = 0; time <= 2000; time++) {
+    const [topic, action, minutes] = [`key.${below(200)}`, below(20), below(4)];
+    if (action === 0) {
+      pass(60_000);
+      minute++;
+    } else if (action < 6) {
+      show(deleted(topic, time));
+      model.delete(topic);
+    } else {
+      show(value(topic, time, { ttlMs: minutes && minutes * 60_000 - 30_000 }));
+      model.set(topic, { text: `at ${time}`, end: minutes ? minute + minutes : Infinity });
+    }
+
+    const left = [...model].filter(([, { end }]) => end > minute);
+    snapshots.push([view.get(), left.map(([key, { text }]) => `${key} ${text}`).sort()]);
+  }
+
+  for (const [snapshot, expected] of snapshots) {
+    const found = [...snapshot.keys()].map((key) => `${key} ${snapshot.get(key).text}`);
+    assert.deepEqual([snapshot.size, found], [expected.length, expected]);
+  }
+});
+
+test('a large view takes its keys in any order, and a loop gets each of them once', async (t) => {
+  const { view, show } = await scripted(t, ofPresence);
+  const changes = view.changes();
+  const names = range(30_000).map((number) => `user.${100_000 + number}`);
+  for (let at = 0; at < 15_000; at += 500) show(names.slice(15_000 + at, 15_500 + at).map((name) => instance(name)));
+  for (let at = 15_000; at > 0; at -= 500) show(range(500).map((back) => instance(names[at - 1 - back])));
+  show(COMPLETE);
+
+  assert.deepEqual([...view.get().keys()], names);
+  assert.deepEqual((await take(changes, names.length)).map(({ key }) => key).sort(), names);
+  assert.deepEqual(await take(changes, 1), [{ type: 'complete' }]);
 });

@@ -13,7 +13,7 @@ const PAUSE_PER_PAGE = 5000;
  */
 export class Removals {
   readonly #session: Session;
-  readonly #entries: ReadonlyMap<string, Entry>;
+  readonly #entries: () => Iterable<Entry>;
   readonly #onRemoved: (entries: Entry[], hasOlderValues: boolean) => void;
 
   /** How many messages the bucket had lost in all, and its last number, when the last comparison began. */
@@ -25,7 +25,7 @@ export class Removals {
   /** @param onRemoved - `hasOlderValues` says that the history of one of these keys has been spared. */
   constructor(
     session: Session,
-    entries: ReadonlyMap<string, Entry>,
+    entries: () => Iterable<Entry>,
     onRemoved: (entries: Entry[], hasOlderValues: boolean) => void,
   ) {
     this.#session = session;
@@ -61,7 +61,7 @@ export class Removals {
     const isRemoved = ({ topic, revision }: Entry): boolean =>
       revision <= this.#through && (lastSeqs.get(topic) ?? 0) < revision;
 
-    const removed = [...this.#entries.values()].filter(isRemoved);
+    const removed = [...this.#entries()].filter(isRemoved);
     const hasOlderValues = removed.some(({ topic }) => lastSeqs.has(topic));
     if (removed.length > 0 && !signal.aborted) this.#onRemoved(removed, hasOlderValues);
   }

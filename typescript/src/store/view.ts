@@ -2,6 +2,8 @@ import { nothing, onAbort } from '../core/abort.js';
 import { Resource } from '../core/feed.js';
 import { Cell, type Observable } from '../core/observable.js';
 import type { SinewError } from '../errors.js';
+import { Entries } from '../views/entries.js';
+import { MapSnapshot } from '../views/snapshot.js';
 import type { Entry } from './message.js';
 import type { Reader, Source } from './reader.js';
 import { Removals } from './removals.js';
@@ -28,6 +30,7 @@ export class View extends Resource implements Observable<Snapshot> {
   readonly subscribe: (listener: (snapshot: Snapshot) => void) => () => void;
 
   readonly #cell: Cell<Snapshot>;
+  #shown = Entries.empty<Entry>('as added');
   #reader: Reader<Entry> | undefined;
   #stopListening = nothing;
 
@@ -35,7 +38,7 @@ export class View extends Resource implements Observable<Snapshot> {
   constructor(session: Session, watch: Watch, signal: AbortSignal | undefined) {
     super();
     const { connection } = session;
-    this.#cell = new Cell<Snapshot>(Object.assign(new Map(), { state: 'loading' as const }), connection.listenerFailed);
+    this.#cell = new Cell<Snapshot>(new MapSnapshot(this.#shown, 'loading'), connection.listenerFailed);
     this.get = this.#cell.get;
     this.subscribe = this.#cell.subscribe;
 
@@ -58,24 +61,26 @@ export class View extends Resource implements Observable<Snapshot> {
 
   #end(error: SinewError | undefined): void {
     this.#stopListening();
-    this.#show(this.get(), 'closed', error);
+    this.#show(this.#shown, 'closed', error);
   }
 
-  #show(entries: ReadonlyMap<string, Entry>, state: Snapshot['state'], error?: SinewError): void {
-    if (this.get().state !== 'closed') this.#cell.set(Object.assign(new Map(entries), { state, error }));
+  #show(entries: Entries<Entry>, state: Snapshot['state'], error?: SinewError): void {
+    if (this.get().state === 'closed') return;
+    this.#shown = entries;
+    this.#cell.set(new MapSnapshot(entries, state, error));
   }
 
   async #follow(session: Session, watch: Watch): Promise<void> {
     // Deletions may be among the missed changes, so only reading everything again gives the right keys.
     while (await this.#copy(session, watch)) {
-      if (this.get().state === 'live') this.#show(this.get(), 'stale');
+      if (this.get().state === 'live') this.#show(this.#shown, 'stale');
       if (this.get().state === 'closed') return;
     }
   }
 
   /** Returns whether the keys have to be read again. */
   async #copy(session: Session, watch: Watch): Promise<boolean> {
-    const entries = new Map<string, Entry>();
+    let entries = Entries.empty<Entry>('as added');
     let isComplete = false;
     let isStale = false;
     let mustReload = false;
@@ -85,8 +90,9 @@ export class View extends Resource implements Observable<Snapshot> {
       if (isComplete && reader.isDrained) this.#show(entries, isStale ? 'stale' : 'live');
     };
 
-    const removals = new Removals(session, entries, (removed, hasOlderValues) => {
-      for (const { key } of removed) entries.delete(key);
+    const current = (): Iterable<Entry> => entries.walk(({ value }) => value);
+    const removals = new Removals(session, current, (removed, hasOlderValues) => {
+      for (const { key } of removed) entries = entries.without(key);
       mustReload = hasOlderValues;
       if (mustReload) void reader.close();
       else show();
@@ -99,8 +105,8 @@ export class View extends Resource implements Observable<Snapshot> {
       if (event.type === 'lagged' && (isComplete || entries.size > 0)) return true;
       if (event.type === 'message') removals.added(event);
 
-      if (event.type === 'message' && event.deleted) entries.delete(event.key);
-      else if (event.type === 'message') entries.set(event.key, event);
+      if (event.type === 'message' && event.deleted) entries = entries.without(event.key);
+      else if (event.type === 'message') entries = entries.with(event.key, event);
       else if (event.type === 'caught-up') isComplete = true;
       else if (event.type !== 'lagged') isStale = event.type === 'stale';
 

@@ -8,6 +8,9 @@ export class Changes<T> extends Feed<ViewChange<T>> {
   readonly #unread = new Map<string, Difference<T>>();
   #isComplete: boolean;
 
+  /** A new iterator for each change would pass over all the deleted ones again. */
+  #cursor = this.#unread.entries();
+
   /** Whether the view is complete as far as the loop knows. */
   #seemsComplete: boolean;
 
@@ -20,6 +23,7 @@ export class Changes<T> extends Feed<ViewChange<T>> {
 
   add(differences: ReadonlyMap<string, Difference<T>>, isComplete: boolean): void {
     for (const [key, difference] of differences) merge(this.#unread, key, difference);
+    this.#cursor = this.#unread.entries();
     this.#isComplete = isComplete;
     this.wake();
   }
@@ -30,7 +34,7 @@ export class Changes<T> extends Feed<ViewChange<T>> {
       return { type: 'incomplete' };
     }
 
-    for (const [key, { before, after }] of this.#unread) {
+    for (const [key, { before, after }] of this.#cursor) {
       this.#unread.delete(key);
       if (after) return { type: before ? 'updated' : 'added', key, entry: after.entry };
       if (before) return { type: 'removed', key, entry: before.entry };

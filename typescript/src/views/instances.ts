@@ -41,7 +41,7 @@ export class Instances extends Table<Presence> {
     this.#next = undefined;
 
     // Meanwhile the view cannot learn that an instance has returned.
-    for (const row of this.rows.values()) row.until = Infinity;
+    for (const [key, row] of this.rows) this.removeAt(key, row, Infinity);
   }
 
   #keyOf({ name, provider, instance }: Variant<ViewEvent, 'Instance' | 'Left'>): string {
@@ -77,7 +77,7 @@ export class Instances extends Table<Presence> {
 
   #left(key: string, mayReturn: boolean): void {
     const row = this.rows.get(key);
-    if (row && mayReturn) this.#removeSoon(row);
+    if (row && mayReturn) this.#removeSoon(key, row);
     else this.set(key, undefined);
   }
 
@@ -86,13 +86,13 @@ export class Instances extends Table<Presence> {
     this.#isListed = true;
 
     // After a node has restarted, the other clients may need longer to reconnect than this one.
-    for (const row of this.rows.values()) {
-      if (!row.isConfirmed) this.#removeSoon(row);
+    for (const [key, row] of this.rows) {
+      if (!row.isConfirmed) this.#removeSoon(key, row);
     }
   }
 
-  #removeSoon(row: Row<Presence>): void {
-    this.removeAt(row, Math.min(row.until, now() + GRACE));
+  #removeSoon(key: string, row: Row<Presence>): void {
+    this.removeAt(key, row, Math.min(row.until, now() + GRACE));
   }
 }
 

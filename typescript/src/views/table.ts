@@ -1,5 +1,6 @@
 import { now } from '../core/alarms.js';
 import type { ViewEvent } from '../wire/views.js';
+import { find, first, put, remove, type Tree } from './tree.js';
 
 const MAX_ENTRIES = 100_000;
 const MAX_BYTES = 256 << 20;
@@ -15,7 +16,7 @@ export interface Row<T> {
   /** Whether the node has listed the entry since the view was last opened. */
   isConfirmed: boolean;
 
-  /** When the entry is removed, or `Infinity`. */
+  /** When the entry is removed, or `Infinity`. Change it only with `removeAt`. */
   until: number;
 }
 
@@ -39,13 +40,18 @@ export abstract class Table<T, R extends Row<T> = Row<T>> {
   /** What has changed since the view has last cleared this map. */
   readonly differences = new Map<string, Difference<T>>();
 
-  /** No entry is due for removal before this time. */
-  due = Infinity;
-
   protected readonly rows = new Map<string, R>();
 
   /** The size of the rows, and of what a subclass holds beside them. */
   protected bytes = 0;
+
+  /** The keys that are to be removed, by their time. */
+  #expiring: Tree<number, Set<string>>;
+
+  /** No entry is due for removal before this time. */
+  get due(): number {
+    return first(this.#expiring)?.key ?? Infinity;
+  }
 
   /** The limit that the table has exceeded, if any. */
   get excess(): string | undefined {
@@ -64,11 +70,8 @@ export abstract class Table<T, R extends Row<T> = Row<T>> {
   /** Removes the entries whose time is over. */
   expire(): void {
     const time = now();
-    this.due = Infinity;
-
-    for (const [key, { until }] of this.rows) {
-      if (until <= time) this.set(key, undefined);
-      else this.due = Math.min(this.due, until);
+    for (let next = first(this.#expiring); next && next.key <= time; next = first(this.#expiring)) {
+      for (const key of next.value) this.set(key, undefined);
     }
   }
 
@@ -81,6 +84,7 @@ export abstract class Table<T, R extends Row<T> = Row<T>> {
   clear(): void {
     this.rows.clear();
     this.differences.clear();
+    this.#expiring = undefined;
   }
 
   protected set(key: string, after: R | undefined): void {
@@ -89,7 +93,7 @@ export abstract class Table<T, R extends Row<T> = Row<T>> {
     if (before && before.version === after?.version) {
       // The entry stays the same object, so that a page need not render it again.
       before.isConfirmed = true;
-      this.removeAt(before, after.until);
+      this.removeAt(key, before, after.until);
       return;
     }
 
@@ -97,12 +101,22 @@ export abstract class Table<T, R extends Row<T> = Row<T>> {
     else this.rows.delete(key);
 
     this.bytes += (after?.bytes ?? 0) - (before?.bytes ?? 0);
-    this.due = Math.min(this.due, after?.until ?? Infinity);
+    this.#reschedule(key, before?.until, after?.until);
     merge(this.differences, key, { before, after });
   }
 
-  protected removeAt(row: R, until: number): void {
+  protected removeAt(key: string, row: R, until: number): void {
+    this.#reschedule(key, row.until, until);
     row.until = until;
-    this.due = Math.min(this.due, until);
+  }
+
+  #reschedule(key: string, from = Infinity, to = Infinity): void {
+    if (from === to) return;
+
+    const former = find(this.#expiring, from);
+    former?.delete(key);
+    if (former?.size === 0) this.#expiring = remove(this.#expiring, from);
+    if (to < Infinity)
+      this.#expiring = put(this.#expiring, to, (find(this.#expiring, to) ?? new Set<string>()).add(key));
   }
 }

@@ -10,7 +10,9 @@ import type { Timed } from '../topics/types.js';
 import { type Refusal, useAllMessages } from '../wire/control.js';
 import type { ViewEvent, ViewSource } from '../wire/views.js';
 import { Changes } from './changes.js';
-import type { Difference, Table } from './table.js';
+import { Entries } from './entries.js';
+import { MapSnapshot } from './snapshot.js';
+import type { Table } from './table.js';
 import type { LiveSnapshot, ViewChange } from './types.js';
 
 /** The pause before asking a node again that has ended the view before its first list. */
@@ -41,6 +43,9 @@ export class LiveView<T> extends Resource implements Observable<LiveSnapshot<T>>
   readonly #cell: Cell<LiveSnapshot<T>>;
   readonly #loops = new Set<Changes<T>>();
 
+  /** Those of the current snapshot. */
+  #entries = Entries.empty<T>('by key');
+
   /** The link on which the view is open, its number there, and whether the node has ended its first list. */
   #link: Link | undefined;
   #number = 0;
@@ -61,7 +66,7 @@ export class LiveView<T> extends Resource implements Observable<LiveSnapshot<T>>
     this.#owner = owner;
     this.#source = source;
     this.#table = table;
-    this.#cell = new Cell(snapshotOf<T>([], 'loading'), connection.listenerFailed);
+    this.#cell = new Cell<LiveSnapshot<T>>(new MapSnapshot(this.#entries, 'loading'), connection.listenerFailed);
     this.get = this.#cell.get;
     this.subscribe = this.#cell.subscribe;
 
@@ -187,7 +192,7 @@ export class LiveView<T> extends Resource implements Observable<LiveSnapshot<T>>
       if (error) loop.end(error);
       else void loop.close();
     }
-    this.#cell.set(snapshotOf(this.get(), 'closed', error));
+    this.#cell.set(new MapSnapshot(this.#entries, 'closed', error));
     this.#owner.connection.changed.wake();
   }
 
@@ -236,12 +241,14 @@ export class LiveView<T> extends Resource implements Observable<LiveSnapshot<T>>
     this.#scheduleExpiry();
     if (state === shown.state && differences.size === 0) return;
 
-    const snapshot = snapshotOf(withDifferences(shown, differences), state);
+    for (const [key, { after }] of differences) {
+      this.#entries = after ? this.#entries.with(key, after.entry) : this.#entries.without(key);
+    }
     for (const loop of this.#loops) loop.add(differences, state === 'live');
     differences.clear();
 
     // This comes last, because a listener may close the view.
-    this.#cell.set(snapshot);
+    this.#cell.set(new MapSnapshot(this.#entries, state));
   }
 
   #scheduleExpiry(): void {
@@ -256,24 +263,6 @@ export class LiveView<T> extends Resource implements Observable<LiveSnapshot<T>>
       this.#show(this.get().state);
     });
   }
-}
-
-function snapshotOf<T>(entries: Iterable<[string, T]>, state: State, error?: SinewError): LiveSnapshot<T> {
-  return Object.assign(new Map(entries), { state, error });
-}
-
-/** The entries after the differences, sorted by key. */
-function withDifferences<T>(
-  shown: ReadonlyMap<string, T>,
-  differences: ReadonlyMap<string, Difference<T>>,
-): [string, T][] {
-  const entries = [...shown].filter(([key]) => !differences.has(key));
-  for (const [key, { after }] of differences) {
-    if (after) entries.push([key, after.entry]);
-  }
-
-  // All but the last few are in order, which makes this about linear.
-  return entries.sort(([one], [other]) => (one < other ? -1 : 1));
 }
 
 /** @internal The live views of a client. */
