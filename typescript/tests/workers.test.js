@@ -1,10 +1,62 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { wsconnect } from '@nats-io/nats-core';
 import { bucket, GiveUp, publishDurable, queue, read, Retry, stream, transaction } from 'sinew/store';
+import { WebSocket } from 'ws';
 import { aborted, latch, Node, open, range, relay, take, until } from './nodes.js';
 
 const node = await new Node().start();
+
+/** The numbers of the jobs that workers hold, whether they have started or not. */
+async function heldJobs(name, ...flags) {
+  const lines = (await node.sinew('queue', 'jobs', name, '--json', ...flags)).split('\n').filter(Boolean);
+  return lines
+    .map((line) => JSON.parse(line))
+    .filter(({ state }) => state === 'running')
+    .map(({ seq }) => seq);
+}
+
+/** Stops the clock of the clients, until `thaw` or the end of the test. */
+function freeze(t) {
+  let time = performance.now();
+  performance.now = () => time;
+  const thaw = () => delete performance.now;
+  t.after(thaw);
+  return { pass: (more) => (time += more), thaw };
+}
+
+/**
+ * Starts a worker on 40 jobs, for which the time stands still. So its jobs are quick, until job 8 waits for `resume`.
+ * Its pages have 1, 4 and 16 jobs.
+ */
+async function stalled(t, name, options = {}, server = node) {
+  // After a failure, closing the client needs a running clock.
+  t.after(() => delete performance.now);
+  const client = open(t, server);
+  const jobs = queue(client, name);
+  await Promise.all(range(40).map((number) => jobs.push(number)));
+
+  const { pass, thaw } = freeze(t);
+  const [stop, reached, resume, seen] = [new AbortController(), latch(), latch(), []];
+  const handler = ({ seq, deliveries }) => {
+    seen.push([seq, deliveries]);
+    return seq === 8 && (reached.resolve(), resume);
+  };
+  const running = jobs.run(handler, { ...options, signal: stop.signal });
+  await reached;
+  await until(async () => (await jobs.info()).messages === 33);
+  return { client, jobs, seen, running, stop, resume, thaw, pass };
+}
+
+/** Runs the 32 jobs after the stalled one on another worker, and returns their numbers and attempts. */
+async function takeOver(t, name) {
+  const seen = [];
+  await queue(open(t, node), name).run(({ seq, deliveries }) => seen.push([seq, deliveries]), { maxJobs: 32 });
+  return seen.sort(([one], [other]) => one - other);
+}
+
+const firstAttempts = (from, to) => range(to - from + 1).map((index) => [from + index, 1]);
 
 async function isEmpty(jobs) {
   return (await jobs.info()).messages === 0;
@@ -179,4 +231,133 @@ test('a transaction stores everything or nothing, and finishes a job once', asyn
   };
   await jobs.run(handler, { maxJobs: 1 });
   assert.deepEqual([(await accounts.get('ann')).json(), await isEmpty(jobs), client.warnings], [52, true, []]);
+});
+
+test('a quick worker fetches in advance, and runs each job once and in order', async (t) => {
+  for (const [name, options, last] of [
+    ['ahead', {}, 21],
+    ['ahead-a-little', { prefetch: 3 }, 10],
+    ['ahead-not', { prefetch: 1 }, 8],
+    ['ahead-counted', { maxJobs: 12 }, 12],
+    ['ahead-last-attempt', { maxDeliveries: 1 }, 8],
+  ]) {
+    const { seen, running, stop, resume, thaw } = await stalled(t, name, options);
+    assert.deepEqual(await heldJobs(name), range(last + 1).slice(8), name);
+
+    const count = options.maxJobs ?? 40;
+    resume.resolve();
+    await until(() => seen.length === count);
+    stop.abort();
+    await running;
+    thaw();
+    assert.deepEqual(seen, firstAttempts(1, count));
+  }
+});
+
+test('a slow worker fetches only the jobs that it can start', async (t) => {
+  const jobs = queue(open(t, node), 'slow');
+  await Promise.all(range(20).map((number) => jobs.push(number)));
+
+  const { pass } = freeze(t);
+  const held = [];
+  const handler = async ({ seq }) => {
+    held.push((await heldJobs('slow')).filter((other) => other > seq));
+    pass(50);
+  };
+  await jobs.run(handler, { maxJobs: 4 });
+  assert.deepEqual(held, [[], [], [], []]);
+});
+
+test('prefetched jobs go to another worker after 250 ms, or when their worker stops, and keep their attempts', async (t) => {
+  for (const [name, cause] of [
+    ['held-long', ({ pass }) => pass(250)],
+    ['held-stopped', ({ stop }) => stop.abort()],
+    ['held-closed', ({ client }) => void client.close()],
+  ]) {
+    const worker = await stalled(t, name);
+    cause(worker);
+    assert.deepEqual(await takeOver(t, name), firstAttempts(9, 40));
+
+    worker.stop.abort();
+    worker.resume.resolve();
+    await worker.running;
+    worker.thaw();
+    assert.deepEqual([worker.seen, await isEmpty(queue(open(t, node), name))], [firstAttempts(1, 8), true]);
+  }
+});
+
+test('a prefetched job does not start after a handler has blocked for too long', async (t) => {
+  const { seen, running, stop, resume, pass } = await stalled(t, 'blocked');
+
+  // No timer runs between these two, nor before the next job would start.
+  pass(250);
+  resume.resolve();
+  for (let turn = 0; turn < 100; turn++) await undefined;
+  assert.equal(seen.length, 8);
+
+  await until(() => seen.length === 40);
+  stop.abort();
+  await running;
+  assert.deepEqual(seen, firstAttempts(1, 40));
+});
+
+test('the prefetched jobs of a lost connection do not start, because another worker gets them', async (t) => {
+  const link = await relay(t, node);
+  const { client, seen, running, stop, resume, thaw } = await stalled(t, 'cut', {}, link);
+  link.isDown = true;
+  link.cut();
+  await until(() => client.status.get().state !== 'connected');
+
+  resume.resolve();
+  await sleep(0);
+  assert.equal(seen.length, 8);
+
+  thaw();
+  link.isDown = false;
+  await until(() => isEmpty(queue(client, 'cut')));
+  stop.abort();
+  await running;
+  assert.deepEqual(new Set(seen.map(([seq]) => seq)), new Set(range(41).slice(1)));
+});
+
+test('no job waits on its last attempt, even if JetStream has created the consumer', async (t) => {
+  const client = open(t, node);
+  const nats = await wsconnect({
+    servers: node.url,
+    wsFactory: async (url) => ({ socket: new WebSocket(url), encrypted: false }),
+  });
+  t.after(() => nats.close());
+
+  const events = stream(client, 'foreign');
+  await events.create();
+  const config = { durable_name: 'twice', ack_policy: 'explicit', max_deliver: 2 };
+  const created = await nats.request(
+    '$JS.API.CONSUMER.CREATE.foreign.twice',
+    JSON.stringify({ stream_name: 'foreign', config }),
+    { timeout: 30_000 },
+  );
+  assert.equal(created.json().error, undefined);
+  await Promise.all(range(10).map((number) => publishDurable(client, 'foreign.event', number)));
+
+  // All ten fail together, so that their last attempts are due together.
+  const [begun, seen] = [latch(), []];
+  const fail = async ({ seq }) => {
+    if (seq === 10) begun.resolve();
+    await begun;
+    throw new Retry(0);
+  };
+  await events.run('twice', fail, { concurrency: 10, maxJobs: 10 });
+
+  freeze(t);
+  const handler = async ({ seq, deliveries }) => {
+    // The store has the jobs back before this write is done.
+    await publishDurable(client, 'foreign.event', 'later');
+    const waiting = (await heldJobs('foreign', '--consumer', 'twice')).filter((other) => other > seq && other <= 10);
+    seen.push([seq, deliveries, waiting]);
+  };
+  await events.run('twice', handler, { maxJobs: 10 });
+  assert.deepEqual(
+    seen,
+    range(10).map((index) => [index + 1, 2, []]),
+  );
 });

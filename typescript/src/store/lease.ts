@@ -14,6 +14,9 @@ import type { Write } from './writes.js';
 const MAX_RANGES = 1000;
 const MAX_ERROR_BYTES = 1024;
 
+/** That of a new consumer. */
+const DEFAULT_MAX_DELIVERIES = 20;
+
 /** Names a consumer. The start applies only if it is new. */
 export interface Wanted {
   readonly stream: string;
@@ -31,10 +34,16 @@ export class Lease {
   readonly #worker = randomId();
   #pulls = 0;
 
+  /** The last write that has given jobs back. */
+  #returned: Write | undefined;
+
   private constructor(
     session: Session,
     wanted: Wanted,
     public consumer: ConsumerRef,
+
+    /** The consumer's setting when this worker has started. */
+    readonly maxDeliveries: number,
   ) {
     this.#session = session;
     this.#wanted = wanted;
@@ -49,14 +58,17 @@ export class Lease {
       maxDeliveries: maxDeliveries === undefined ? undefined : checkNumber('maxDeliveries', maxDeliveries, 1),
     };
 
-    const [consumer, filtered] = await resolve(session, wanted, signal);
+    const [consumer, filtered, storedMax] = await resolve(session, wanted, signal);
     await execute(session, { type: 'Consume', consumer, filtered, start: wanted.start, ...settings }, signal);
     if (order) await execute(session, { type: 'Order', consumer, order }, signal);
-    return new Lease(session, wanted, consumer);
+    return new Lease(session, wanted, consumer, settings.maxDeliveries ?? storedMax);
   }
 
   /** Waits for up to `max` jobs, through any outage. The page may be empty. */
   async pull(max: number, signal: AbortSignal): Promise<ResponseOf<'Page'>> {
+    // It must not overtake the jobs that go back.
+    await this.#returned?.final.promise.catch(nothing);
+
     const head = { type: 'Pull', ...this.#holder(), number: ++this.#pulls, max } as const;
     const ask = (): Promise<ResponseOf<'Page'>> =>
       this.#session.ask('Page', head, { signal }, () => this.#letVerdictsPass(signal));
@@ -102,7 +114,12 @@ export class Lease {
     const last = writes.growing;
     const ack = last?.operation;
     if (last && ack?.type === 'Ack' && ack.worker === this.#worker && ack.ranges.length < MAX_RANGES) {
-      last.operation = { ...ack, ranges: [...ack.ranges, [seq, seq]] };
+      const range = ack.ranges.at(-1);
+      const follows = range?.[1] === seq - 1;
+      last.operation = {
+        ...ack,
+        ranges: follows ? [...ack.ranges.slice(0, -1), [range[0], seq]] : [...ack.ranges, [seq, seq]],
+      };
       return last;
     }
     return writes.push({ type: 'Ack', ...this.#holder(), verdict: { type: 'Done' }, ranges: [[seq, seq]] }, true);
@@ -116,12 +133,12 @@ export class Lease {
 
   /** Gives back a job whose handler was not called, so that this delivery does not count. */
   undo(seq: number, attempt: number): Write {
-    return this.#write({ type: 'Undo', ...this.#holder(), seq, attempt });
+    return (this.#returned = this.#write({ type: 'Undo', ...this.#holder(), seq, attempt }));
   }
 
-  /** Gives back jobs that have just arrived. */
-  giveBack(seqs: readonly number[]): Write {
-    return this.#write({ type: 'Return', ...this.#holder(), seqs });
+  /** Gives back jobs that have not started, and that no later page has brought again. */
+  giveBack(seqs: readonly number[]): void {
+    this.#returned = this.#write({ type: 'Return', ...this.#holder(), seqs });
   }
 
   release(): Promise<void> {
@@ -149,18 +166,19 @@ export class Lease {
   }
 }
 
-/** Returns the consumer as the store has it or will create it, and whether its topics are a filter. */
+/** Returns the consumer as the store has it or will create it, whether its topics are a filter, and its limit. */
 async function resolve(
   session: Session,
   { stream, name, filter }: Wanted,
   signal: AbortSignal,
-): Promise<[ConsumerRef, boolean]> {
+): Promise<[consumer: ConsumerRef, isFiltered: boolean, maxDeliveries: number]> {
   // No valid name sorts between this text and the consumer's name, and the node answers it with a single row.
   const before = name.replace(/.$/u, (last) => String.fromCodePoint((last.codePointAt(0) ?? 1) - 1));
   const head = { type: 'Consumers', stream, after: before + '\u{10ffff}'.repeat(64) } as const;
   const found = await session.ask('Consumers', head, session.within(signal));
 
-  const own = found.consumers.find((consumer) => consumer.name === name)?.filter ?? filter;
+  const existing = found.consumers.find((consumer) => consumer.name === name);
+  const own = existing?.filter ?? filter;
   const topics = own.length > 0 ? own : found.stream.config.topics;
   const isSame = filter.every((one) => topics.includes(one)) && topics.every((one) => filter.includes(one));
   if (filter.length > 0 && !isSame) {
@@ -169,7 +187,8 @@ async function resolve(
       `the consumer ${name} receives ${topics.join(' ')}: use that filter, or another name`,
     );
   }
-  return [{ stream, streamId: found.stream.id, name, topics }, own.length > 0];
+  const maxDeliveries = existing?.maxDeliveries ?? DEFAULT_MAX_DELIVERIES;
+  return [{ stream, streamId: found.stream.id, name, topics }, own.length > 0, maxDeliveries];
 }
 
 function checkOrder(orderBy: NonNullable<RunOptions['orderBy']>): OperationOf<'Order'>['order'] {

@@ -1,5 +1,5 @@
 import { checkNumber, checkTimeout } from '../check.js';
-import { nothing, onAbort } from '../core/abort.js';
+import { onAbort } from '../core/abort.js';
 import { type Cancel, now } from '../core/alarms.js';
 import type { Connection, Part } from '../core/connection.js';
 import { hasCode, invalid, messageOf, SinewError } from '../errors.js';
@@ -9,13 +9,15 @@ import type { ResponseOf } from '../wire/streams.js';
 import { isUnreachable, rejected } from './errors.js';
 import { GiveUp, Job, type JobHandler, Retry } from './job.js';
 import { Lease, type Wanted } from './lease.js';
-import { slotsOf } from './message.js';
+import { type Slot, slotsOf } from './message.js';
+import { Prefetched } from './prefetch.js';
 import type { Session } from './session.js';
 import type { RunOptions } from './types.js';
 import type { Write } from './writes.js';
 
 export const RUN_OPTIONS = [
   'concurrency',
+  'prefetch',
   'timeLimit',
   'backoff',
   'maxJobs',
@@ -31,21 +33,22 @@ const RENEWALS = 6;
 /** A renewal is also how a worker learns that its job was cancelled. */
 const MAX_RENEWAL_PERIOD = 5000;
 
+/** So many sequence numbers fit into the request that gives them back. */
+const MAX_PREFETCH = 4096;
+
 const START_PAUSE = 500;
 
 /** How long a worker that was stopped waits for the store to take its last results. */
 const LAST_REPORTS_TIME = 30_000;
 
-/**
- * Runs a handler for each job, and keeps the job from other workers for as long as that takes. It pulls only as many
- * jobs as it can start, so that none waits here while another worker is idle.
- */
+/** Runs a handler for each job, and keeps the job from other workers for as long as that takes. */
 export class Runner implements Part {
   readonly #session: Session;
   readonly #connection: Connection;
   readonly #handler: JobHandler;
   readonly #options: RunOptions;
   readonly #concurrency: number;
+  readonly #prefetch: number;
   readonly #timeLimit: number;
   readonly #backoff: readonly number[];
 
@@ -58,6 +61,7 @@ export class Runner implements Part {
   readonly #released = new AbortController();
 
   #lease: Lease | undefined;
+  #prefetched: Prefetched | undefined;
   #jobsLeft: number;
   #failure: Error | undefined;
   #hasEnded = false;
@@ -75,6 +79,7 @@ export class Runner implements Part {
     this.#handler = handler;
     this.#options = options;
     this.#concurrency = checkNumber('concurrency', options.concurrency ?? 1, 1, 1000);
+    this.#prefetch = checkNumber('prefetch', options.prefetch ?? 500, 1, MAX_PREFETCH);
     this.#timeLimit = checkTimeout('timeLimit', options.timeLimit ?? Infinity);
     this.#backoff = [options.backoff ?? []].flat().map((pause) => checkNumber('backoff', pause, 0));
     this.#jobsLeft = checkNumber('maxJobs', options.maxJobs ?? Infinity, 0, Infinity);
@@ -82,6 +87,12 @@ export class Runner implements Part {
 
   get #isStopped(): boolean {
     return this.#stopped.signal.aborted;
+  }
+
+  /** How many more jobs can start now. */
+  get #room(): number {
+    if (this.#isStopped) return 0;
+    return Math.min((this.#isExclusive ? 1 : this.#concurrency) - this.#running.size, this.#jobsLeft);
   }
 
   /** @param prepare - Runs first. */
@@ -123,6 +134,7 @@ export class Runner implements Part {
 
   readonly #stop = (): void => {
     this.#stopped.abort();
+    this.#prefetched?.giveBack();
     this.#connection.changed.wake();
   };
 
@@ -171,23 +183,27 @@ export class Runner implements Part {
 
   async #pullJobs(lease: Lease): Promise<void> {
     const { signal } = this.#released;
-    const room = (): number =>
-      Math.min((this.#isExclusive ? 1 : this.#concurrency) - this.#running.size, this.#jobsLeft);
+    const prefetched = new Prefetched(this.#connection, lease, this.#prefetch);
+    this.#prefetched = prefetched;
 
     for (;;) {
-      await this.#connection.changed.wait(() => this.#isStopped || room() > 0);
+      await this.#connection.changed.wait(() => this.#isStopped || this.#room > 0);
       if (this.#isStopped) return;
 
-      // The next pull must not overtake the jobs that go back.
-      const returned = this.#accept(await lease.pull(room(), signal), lease);
-      await returned?.final.promise.catch(nothing);
+      const slot = prefetched.take();
+      if (slot) {
+        this.#start(new Job(slot, lease.consumer), lease);
+      } else {
+        const max = Math.min(prefetched.nextPull(this.#room), this.#jobsLeft);
+        this.#accept(await lease.pull(max, signal), lease, prefetched);
+      }
     }
   }
 
-  /** Starts the jobs of a page. Returns the write that gives back those which cannot start. */
-  #accept(page: ResponseOf<'Page'>, lease: Lease): Write | undefined {
-    const unwanted: number[] = [];
-    let returned: Write | undefined;
+  /** Starts the jobs of a page for which there is room. The others wait, or go back. */
+  #accept(page: ResponseOf<'Page'>, lease: Lease, prefetched: Prefetched): void {
+    const rest: Slot[] = [];
+    let started = 0;
     this.#period = Math.min(page.ackWaitMs / RENEWALS, MAX_RENEWAL_PERIOD) || this.#period;
 
     for (const [index, slot] of slotsOf(page).entries()) {
@@ -199,12 +215,18 @@ export class Runner implements Part {
       }
 
       if (index === 0) this.#isExclusive = page.atEnd;
-      if (!this.#isStopped && !(this.#isExclusive && this.#running.size > 0))
+      if (this.#room > 0) {
         this.#start(new Job(slot, lease.consumer), lease);
-      else if (page.atEnd && index === 0) returned = lease.undo(slot.seq, slot.run.deliveries);
-      else unwanted.push(slot.seq);
+        started++;
+      } else if (page.atEnd && index === 0) {
+        lease.undo(slot.seq, slot.run.deliveries);
+      } else {
+        rest.push(slot);
+      }
     }
-    return unwanted.length > 0 ? lease.giveBack(unwanted) : returned;
+
+    prefetched.hold(rest, started, page.ackWaitMs);
+    if (this.#isStopped || this.#isExclusive) prefetched.giveBack();
   }
 
   #start(job: Job, lease: Lease): void {

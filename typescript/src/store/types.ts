@@ -113,6 +113,12 @@ export interface RunOptions extends Lifetime {
   /** How many jobs run at once, from 1 to 1,000. Default: 1. */
   readonly concurrency?: number | undefined;
 
+  /**
+   * The most jobs that this worker fetches at once, unless more can start at once. It fetches in advance only while its
+   * jobs are quick, and those that have not started after 250 ms go back. From 1 to 4,096. Default: 500.
+   */
+  readonly prefetch?: number | undefined;
+
   /** Fails an attempt after this many milliseconds, and aborts its signal. By default there is no limit. */
   readonly timeLimit?: number | undefined;
 
