@@ -316,3 +316,50 @@ test('a service is listed, found and watched until it is withdrawn', async (t) =
   assert.equal((await take(watch, 1))[0].instances, 0);
   await assert.rejects(lookup(seeker, 'db.main'), { code: 'not-found' });
 });
+
+test('a large argument, result or item is copied only into frames, out of them, and into one piece', async (t) => {
+  const [caller, provider] = pair(t);
+  const sent = new Uint8Array(randomBytes(1 << 20));
+  let argument;
+  await serve(provider, 'large.argument', (request) => void (argument = request.payload));
+  await serve(provider, 'large.result', () => sent);
+  await serve(provider, 'large.item', function* () {
+    yield sent;
+  });
+
+  // The package `ws` joins the messages that two reads have split. That depends on the network, and is not counted.
+  const [set, ...slices] = [
+    t.mock.method(Uint8Array.prototype, 'set'),
+    t.mock.method(Uint8Array.prototype, 'slice'),
+    t.mock.method(ArrayBuffer.prototype, 'slice'),
+  ].map(({ mock }) => mock);
+
+  for (const transfer of [
+    () => caller.call('large.argument', sent).then(() => argument),
+    async () => (await caller.call('large.result', undefined, { raw: true })).payload,
+    async () => (await all(caller.callStream('large.item')))[0].payload,
+  ]) {
+    for (const mock of [set, ...slices]) mock.resetCalls();
+    const received = await transfer();
+
+    const copies = [
+      ...set.calls.filter((call) => !Buffer.isBuffer(call.this)).map((call) => call.arguments[0]),
+      ...slices.flatMap((mock) => mock.calls.map((call) => call.result)),
+    ];
+    const times = copies.reduce((sum, copy) => sum + copy.byteLength, 0) / sent.length;
+    assert.ok(times > 1 && times < 3.6, `${times} copies for ${transfer}`);
+    assert.deepEqual(received, sent);
+  }
+});
+
+test('a payload is no Buffer, so its slices are copies', async (t) => {
+  const [caller, provider] = pair(t);
+  await serve(provider, 'echo.bytes', (request) => request.payload);
+  for (const size of [1, 100, 5000, 12_000, 40_000, 100_000]) {
+    const sent = new Uint8Array(randomBytes(size));
+    const { payload } = await caller.call('echo.bytes', sent, { raw: true });
+    payload.slice().fill(0);
+    assert.deepEqual(payload, sent);
+    assert.ok(payload.buffer.byteLength <= 2 * size);
+  }
+});

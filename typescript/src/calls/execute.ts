@@ -27,8 +27,8 @@ export async function execute(connection: Connection, name: string, handler: Han
   if (!(call.request.flags & ITEMS_IN)) {
     if (!call.isComplete) await receiveArgument(call);
 
-    const rest = call.rest();
-    if (rest.length > 0) argument = concat([argument, rest]);
+    const rest = call.takeParts();
+    if (rest.length > 0) argument = concat([argument, ...rest]);
     if (argument.length > limit) call.refuseSize();
   }
   if (!call.isOpen) return;

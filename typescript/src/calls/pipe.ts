@@ -125,13 +125,17 @@ export class Pipe {
 
   /** Removes and returns what has arrived after the last whole item, followed by `last`. */
   rest(last = EMPTY): Uint8Array {
-    const parts = this.#parts;
-    if (parts.length === 0) return last;
+    if (this.#parts.length === 0) return last;
 
-    this.#parts = [];
-    this.#partBytes = 0;
+    const parts = this.takeParts();
     if (last.length > 0) parts.push(last);
     return parts.length > 1 ? concat(parts) : (parts[0] ?? EMPTY);
+  }
+
+  /** Removes and returns what has arrived after the last whole item, without joining it. */
+  takeParts(): Uint8Array[] {
+    this.#partBytes = 0;
+    return this.#parts.splice(0);
   }
 
   /** Allows the other side to send more. */

@@ -8,6 +8,9 @@ import { LinkClock } from './clock.js';
 /** A batch of this size is sent without waiting for further frames. It is also the largest WebSocket message. */
 const BATCH_BYTES = 64 << 10;
 
+/** Two full data frames of a call fit into a buffer with their headers, so that neither leaves half of it unused. */
+const BUFFER_BYTES = 129 << 10;
+
 /** With this much unsent in the WebSocket, publishes and calls wait. */
 const MAX_BUFFERED_BYTES = 1 << 20;
 
@@ -46,7 +49,7 @@ export class Link {
   });
 
   readonly #socket: WebSocketLike;
-  readonly #out = new Writer(2 * BATCH_BYTES);
+  readonly #out = new Writer(BUFFER_BYTES);
   readonly #beforeFlush = new Set<() => void>();
   #sent = 0;
   #buffered = 0;
@@ -56,10 +59,16 @@ export class Link {
 
   constructor(socket: WebSocketLike) {
     this.#socket = socket;
-    socket.binaryType = 'arraybuffer';
+
+    // The package `ws` passes a part of what it has read, unless it has to copy that into an `ArrayBuffer`.
+    if (socket.binaryType !== 'nodebuffer') socket.binaryType = 'arraybuffer';
     socket.addEventListener('message', (event) => {
       try {
-        const chunk = new Uint8Array((event as MessageEvent<ArrayBuffer>).data);
+        // A `Buffer` must not get any further, because its `slice` does not copy.
+        const { data } = event as MessageEvent<ArrayBuffer | Uint8Array>;
+        const chunk = ArrayBuffer.isView(data)
+          ? new Uint8Array(data.buffer, data.byteOffset, data.length)
+          : new Uint8Array(data);
         this.frames.push(chunk);
         if (!this.#hasEnded) this.handler?.received?.(chunk.length);
       } catch (cause) {
