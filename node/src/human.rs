@@ -1,5 +1,7 @@
 //! Compact formatting of numbers, times and ids.
 
+use sinew_observe::api::Named;
+
 /// Characters of a node's id that are shown: its end, since all ids begin alike.
 const SHORT_ID: usize = 8;
 
@@ -9,10 +11,15 @@ pub(crate) fn short(id: &str) -> String {
     clean(&id[start..])
 }
 
-/// The name of a node in the admin server's JSON, or its short id if it has none.
-pub(crate) fn node_name(node: &serde_json::Value) -> String {
-    let name = node["name"].as_str().filter(|name| !name.is_empty());
-    name.map_or_else(|| short(node["node"].as_str().unwrap_or("?")), clean)
+/// The name of a node, or its short id if it has none.
+pub(crate) fn node_name(node: &Named) -> String {
+    let name = node.name.as_deref().filter(|name| !name.is_empty());
+    name.map_or_else(|| short(node.node.as_deref().unwrap_or("?")), clean)
+}
+
+/// A table's cell: `-` for what is unknown or empty.
+pub(crate) fn cell(value: Option<impl ToString>) -> String {
+    value.map(|value| value.to_string()).filter(|text| !text.is_empty()).unwrap_or_else(|| "-".to_owned())
 }
 
 /// Replaces control characters and overrides of the text direction, because names come from other programs.

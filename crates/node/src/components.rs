@@ -44,7 +44,7 @@ impl Monitoring {
         metrics.open.set(i64::from(config.open));
         let health = Health::new();
         health.export(&mut registry);
-        health.state_fact("open", config.open);
+        health.state_facts(|facts| facts.open = Some(config.open));
         let (queues, readings) = (Queues::new(&mut registry), Readings::new(&mut registry));
         Self { registry, health, readings, tasks: Tasks::default(), metrics, queues }
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
+use sinew_observe::api::{Forgotten, Named};
 use sinew_observe::{Query, Route, RouteError};
 use sinew_peers::Mesh;
 use sinew_wire::PeerId;
@@ -24,13 +25,12 @@ async fn forget(mesh: &Mesh, query: &Query) -> Result<Value, RouteError> {
     let nodes = select(mesh, &wanted).map_err(RouteError::BadRequest)?;
     let silent = mesh.forget(&nodes.keys().copied().collect::<Vec<_>>()).await;
 
-    let row = |(node, name): (PeerId, Option<String>)| json!({ "node": node.to_string(), "name": name });
     let peers = mesh.peers();
     let name_of = |node: PeerId| peers.iter().find(|peer| peer.info.peer == node).and_then(|peer| peer.name.clone());
 
-    let forgotten: Vec<_> = nodes.into_iter().map(row).collect();
-    let unconfirmed: Vec<_> = silent.into_iter().map(|node| row((node, name_of(node)))).collect();
-    Ok(json!({ "forgotten": forgotten, "unconfirmed": unconfirmed }))
+    let forgotten = nodes.into_iter().map(|(node, name)| Named::new(node, name)).collect();
+    let unconfirmed = silent.into_iter().map(|node| Named::new(node, name_of(node))).collect();
+    Ok(json!(Forgotten { forgotten, unconfirmed }))
 }
 
 /// The nodes with this name or id that are not up. A program that has crashed several times has left several.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use serde_json::json;
+use sinew_observe::api::MayStop;
 use sinew_observe::{Route, RouteError};
 use sinew_replica::{Log, LogError, Retirement};
 use tokio::runtime::Handle;
@@ -24,7 +25,7 @@ pub(crate) fn announce_retirement(handles: &Handles) {
 fn may_stop(log: Log) -> Route {
     Route::with_query("/api/v1/may-stop", move |_| {
         let reason = Handle::current().block_on(log.may_stop()).err().map(|error| error.to_string());
-        Ok(json!({ "may_stop": reason.is_none(), "reason": reason }))
+        Ok(json!(MayStop { may_stop: Some(reason.is_none()), reason }))
     })
 }
 

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 use sinew_access::Permit;
 use sinew_connection::clock;
-use sinew_observe::{Route, Views};
+use sinew_observe::api::Named;
+use sinew_observe::{Route, View, Views, api};
 use sinew_overlay::{is_public_address, relay_in};
 use sinew_peers::pool::Closed;
 use sinew_peers::{LostPeer, MissingMember, Path, PeerInfo};
@@ -31,137 +32,129 @@ pub(crate) fn views(handles: &Arc<Handles>, mut routes: Vec<Route>) -> Views {
     routes.push(crate::forget::route(mesh));
     let view = |show: fn(&Handles) -> Value| {
         let handles = Arc::clone(handles);
-        Arc::new(move || show(&handles)) as sinew_observe::View
+        Arc::new(move || show(&handles)) as View
     };
     Views {
-        node: view(node),
-        peers: view(peers),
-        clients: view(clients),
+        node: view(|handles| json!(node(handles))),
+        peers: view(|handles| json!(peers(handles))),
+        clients: view(|handles| json!(clients(handles))),
         services: view(services),
-        topics: view(topics),
+        topics: view(|handles| json!(topics(handles))),
         calls: view(calls),
-        pool: view(pool),
+        pool: view(|handles| json!(pool(handles))),
         history: history_view(handles),
         live: handles.viewers.clone(),
         routes,
     }
 }
 
-fn node(handles: &Handles) -> Value {
-    let metrics = &handles.metrics;
-    json!({
-        "node": handles.node.to_string(),
-        "name": handles.name,
-        "version": env!("CARGO_PKG_VERSION"),
-        "protocol": sinew_wire::PROTOCOL_VERSION,
-        "realm": handles.realm_name,
-        "open": handles.open,
-        "access": {
-            "state": handles.access.mode(),
-            "version": handles.access.version(),
-            "denied": handles.access.denied(),
-        },
-        "client": handles.addresses.iter().map(ToString::to_string).collect::<Vec<_>>(),
-        "protocols": handles.protocol_addresses.iter().map(ToString::to_string).collect::<Vec<_>>(),
-        "console": handles.console,
-        "mesh": handles.realm.others.as_ref().map(overlay),
-        "uptime_seconds": clock::since(handles.started).as_secs(),
-        "clients": handles.gateway.client_count(),
-        "subscriptions": metrics.subscriptions.get(),
-        "retained_values": handles.pubsub.retained_values(),
-        "published": metrics.published.get(),
-        "delivered": metrics.delivered.get(),
-        "dropped": metrics.dropped_sum(),
-        "queue_memory": { "used": handles.budget.used(), "limit": handles.budget.limit() },
-    })
+fn node(handles: &Handles) -> api::Node {
+    let (metrics, access) = (&handles.metrics, &handles.access);
+    api::Node {
+        id: Named::new(handles.node, Some(handles.name.clone())),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        protocol: sinew_wire::PROTOCOL_VERSION.into(),
+        realm: Some(handles.realm_name.clone()),
+        open: handles.open,
+        access: api::Access { state: access.mode().to_owned(), version: access.version(), denied: access.denied() },
+        client: handles.addresses.iter().map(ToString::to_string).collect(),
+        protocols: handles.protocol_addresses.iter().map(ToString::to_string).collect(),
+        console: handles.console.clone(),
+        mesh: handles.realm.others.as_ref().map(overlay),
+        uptime_seconds: Some(clock::since(handles.started).as_secs()),
+        clients: Some(handles.gateway.client_count()),
+        subscriptions: metrics.subscriptions.get(),
+        retained_values: handles.pubsub.retained_values(),
+        published: metrics.published.get(),
+        delivered: metrics.delivered.get(),
+        dropped: metrics.dropped_sum(),
+        queue_memory: api::Memory { used: handles.budget.used(), limit: handles.budget.limit() },
+    }
 }
 
-fn overlay(others: &Others) -> Value {
+fn overlay(others: &Others) -> api::Mesh {
     let status = others.overlay.status();
-    let bootstrap = |one: &sinew_overlay::BootstrapStatus| {
-        json!({
-            "address": one.address,
-            "node": one.peer.map(|peer| peer.to_string()),
-            "answered": one.has_answered,
-            "ourselves": one.ourselves,
-            "failures": one.failures,
-            "problem": one.problem,
-        })
+    let bootstrap = |one: &sinew_overlay::BootstrapStatus| api::Bootstrap {
+        address: Some(one.address.clone()),
+        node: one.peer.map(|peer| peer.to_string()),
+        answered: Some(one.has_answered),
+        ourselves: one.ourselves,
+        failures: one.failures,
+        problem: one.problem.clone(),
     };
     let addresses = others.overlay.listen_addresses();
-    json!({
-        "addresses": addresses,
-        "nat": status.nat.as_str(),
-        "only_private_addresses": others.overlay.router().is_none() && !addresses.iter().any(|at| is_public_address(at)),
-        "symmetric_nat": status.symmetric,
-        "peers": status.peers,
-        "lost": others.mesh.lost_peers().len(),
-        "cut_off": others.mesh.is_cut_off(),
-        "missing": others.mesh.missing().iter().map(missing).collect::<Vec<_>>(),
-        "not_joined": others.joining().problem(),
-        "connections": status.connections,
-        "dht_nodes": status.table,
-        "relays": status.relays.iter().map(ToString::to_string).collect::<Vec<_>>(),
-        "reservations": status.reservations,
-        "bootstrap": status.bootstrap.iter().map(bootstrap).collect::<Vec<_>>(),
-        "counters": status.counters.each().map(|(name, n)| (name.to_owned(), json!(n))).collect::<Map<_, _>>(),
-    })
+    api::Mesh {
+        nat: Some(status.nat.as_str().to_owned()),
+        only_private_addresses: others.overlay.router().is_none() && !addresses.iter().any(|at| is_public_address(at)),
+        addresses,
+        symmetric_nat: status.symmetric,
+        peers: Some(status.peers),
+        lost: Some(others.mesh.lost_peers().len()),
+        cut_off: others.mesh.is_cut_off(),
+        missing: others.mesh.missing().iter().map(missing).collect(),
+        not_joined: others.joining().problem(),
+        connections: status.connections,
+        dht_nodes: status.table,
+        relays: Some(status.relays.iter().map(ToString::to_string).collect()),
+        reservations: status.reservations,
+        bootstrap: status.bootstrap.iter().map(bootstrap).collect(),
+        counters: status.counters.each().map(|(name, count)| (name.to_owned(), count)).collect(),
+    }
 }
 
-fn peers(handles: &Handles) -> Value {
-    let Some(others) = &handles.realm.others else { return json!([]) };
+fn peers(handles: &Handles) -> Vec<api::Peer> {
+    let Some(others) = &handles.realm.others else { return Vec::new() };
     let blocked = others.mesh.unlinked();
     let connected = others.overlay.peers();
     let (up, down) = (others.mesh.peers(), others.mesh.lost_peers());
-    let name_of = |node| up.iter().find(|peer| peer.info.peer == node)?.name.as_deref();
+    let name_of = |node| up.iter().find(|peer| peer.info.peer == node)?.name.clone();
+    let lost = |LostPeer { name, info, since }| api::Peer {
+        id: Named::new(info.peer, name),
+        state: Some("down".to_owned()),
+        path: Some("none".to_owned()),
+        tried: others.overlay.tried(info.peer),
+        region: Some(info.region),
+        client: info.data,
+        mesh: info.mesh,
+        since_seconds: since.elapsed().as_secs(),
+        traffic: None,
+    };
     let row = |peer: &PeerInfo| {
         let connected = connected.iter().find(|connected| connected.peer == peer.info.peer);
         let blocked = blocked.iter().find(|blocked| blocked.peer == peer.info.peer);
         let connected_at = connected.and_then(|connected| connected.addresses.first());
         let relay = peer.link.as_ref().map(|link| &link.remote).or(connected_at).and_then(|at| relay_in(at));
-        json!({
-            "node": peer.info.peer.to_string(),
-            "name": peer.name,
-            "state": if peer.suspect { "suspect" } else { "up" },
-            "path": path(peer),
-            "relay": relay.map(|relay| json!({ "node": relay.to_string(), "name": name_of(relay) })),
-            "connected_at": connected_at,
-            "region": peer.info.region,
-            "client": peer.info.data,
-            "mesh": peer.info.mesh,
-            "since_seconds": peer.since.elapsed().as_secs(),
-            "rtt_us": peer.rtt.map(|rtt| rtt.as_micros() as u64),
-            "patterns": peer.interest,
-            "sent_messages": peer.sent_messages,
-            "received_messages": peer.received_messages,
-            "sent_bytes": peer.sent_bytes,
-            "received_bytes": peer.received_bytes,
-            "queued": peer.queued,
-            "in_flight": peer.in_flight,
-            "dropped": peer.dropped,
-            "blocked": blocked.map(|blocked| blocked.reason.as_str()),
-            "tried": others.overlay.tried(peer.info.peer),
-        })
-    };
-    let lost = |peer: LostPeer| {
-        json!({
-            "node": peer.info.peer.to_string(),
-            "name": peer.name,
-            "state": "down",
-            "path": "none",
-            "tried": others.overlay.tried(peer.info.peer),
-            "region": peer.info.region,
-            "client": peer.info.data,
-            "mesh": peer.info.mesh,
-            "since_seconds": peer.since.elapsed().as_secs(),
-        })
+        api::Peer {
+            id: Named::new(peer.info.peer, peer.name.clone()),
+            state: Some(if peer.suspect { "suspect" } else { "up" }.to_owned()),
+            path: Some(path(peer).to_owned()),
+            tried: others.overlay.tried(peer.info.peer),
+            region: Some(peer.info.region.clone()),
+            client: peer.info.data.clone(),
+            mesh: peer.info.mesh.clone(),
+            since_seconds: peer.since.elapsed().as_secs(),
+            traffic: Some(api::Traffic {
+                relay: relay.map(|relay| Named::new(relay, name_of(relay))),
+                connected_at: connected_at.cloned(),
+                rtt_us: peer.rtt.map(|rtt| rtt.as_micros() as u64),
+                patterns: Some(peer.interest),
+                sent_messages: peer.sent_messages,
+                received_messages: peer.received_messages,
+                sent_bytes: peer.sent_bytes,
+                received_bytes: peer.received_bytes,
+                queued: peer.queued,
+                in_flight: peer.in_flight,
+                dropped: peer.dropped,
+                blocked: blocked.map(|blocked| blocked.reason.clone()),
+            }),
+        }
     };
     up.iter().map(row).chain(down.into_iter().map(lost)).collect()
 }
 
-fn missing(member: &MissingMember) -> Value {
-    let name = Some(&member.name).filter(|name| !name.is_empty());
-    json!({ "node": member.node.to_string(), "name": name, "counts": member.counts })
+fn missing(member: &MissingMember) -> api::Missing {
+    let name = Some(member.name.clone()).filter(|name| !name.is_empty());
+    api::Missing { id: Named::new(member.node, name), counts: member.counts }
 }
 
 /// The transport of the link to a node. Links open on demand; without one, this describes the overlay connection.
@@ -240,64 +233,56 @@ const fn breaker(state: BreakerState) -> &'static str {
     }
 }
 
-fn pool(handles: &Handles) -> Value {
-    let Some(others) = &handles.realm.others else { return Value::Null };
+fn pool(handles: &Handles) -> Option<api::Pool> {
     // Views run on the blocking thread pool.
-    let pool = Handle::current().block_on(others.mesh.pool());
-    let closed = Closed::ALL.iter().map(|reason| (reason.as_str().to_owned(), json!(pool.counters.closed(*reason))));
-    json!({
-        "links": pool.links,
-        "dialling": pool.dialling,
-        "max": pool.max,
-        "opened": pool.counters.opened,
-        "failed": pool.counters.failed,
-        "refused": pool.counters.full,
-        "closed": closed.collect::<Map<_, _>>(),
+    let pool = Handle::current().block_on(handles.realm.others.as_ref()?.mesh.pool());
+    Some(api::Pool {
+        links: Some(pool.links),
+        dialling: pool.dialling,
+        max: Some(pool.max),
+        opened: pool.counters.opened,
+        failed: pool.counters.failed,
+        refused: pool.counters.full,
+        closed: Closed::ALL.iter().map(|reason| (reason.as_str().to_owned(), pool.counters.closed(*reason))).collect(),
     })
 }
 
-fn clients(handles: &Handles) -> Value {
-    let slow = |slow: &sinew_peers::SlowSubscription| {
-        json!({
-            "pattern": slow.pattern.as_str(),
-            "queued": slow.queued,
-            "capacity": slow.capacity,
-            "missed": slow.missed,
-        })
+fn clients(handles: &Handles) -> Vec<api::Client> {
+    let slow = |slow: &sinew_peers::SlowSubscription| api::SlowSubscription {
+        pattern: Some(slow.pattern.as_str().to_owned()),
+        queued: Some(slow.queued as u64),
+        capacity: Some(slow.capacity as u64),
+        missed: slow.missed,
     };
-    let row = |client: sinew_peers::ClientInfo| {
-        json!({
-            "session": client.session,
-            "peer": client.peer.to_string(),
-            "name": client.name,
-            "protocol": client.protocol,
-            "access_name": client.access_name,
-            "transport": client.transport,
-            "remote": client.remote,
-            "connected_seconds": client.since.elapsed().as_secs(),
-            "subscriptions": client.subscriptions,
-            "queued": client.queued,
-            "missed": client.missed,
-            "slow": client.slow.iter().map(slow).collect::<Vec<_>>(),
-            "busiest": client.busiest.map(|(pattern, count)| json!({ "pattern": pattern.as_str(), "messages": count })),
-        })
+    let row = |client: sinew_peers::ClientInfo| api::Client {
+        session: Some(client.session),
+        peer: client.peer.to_string(),
+        name: client.name,
+        protocol: client.protocol.to_owned(),
+        access_name: client.access_name,
+        transport: client.transport.to_owned(),
+        remote: client.remote,
+        connected_seconds: Some(client.since.elapsed().as_secs()),
+        subscriptions: Some(client.subscriptions),
+        queued: Some(client.queued),
+        missed: Some(client.missed),
+        slow: client.slow.iter().map(slow).collect(),
+        busiest: client.busiest.map(|(on, messages)| api::Busiest { pattern: on.as_str().to_owned(), messages }),
     };
     handles.gateway.clients().into_iter().map(row).collect()
 }
 
-fn topics(handles: &Handles) -> Value {
+fn topics(handles: &Handles) -> Vec<api::Topic> {
     let mut topics = handles.pubsub.topics();
     topics.sort_by(|a, b| a.topic.as_str().cmp(b.topic.as_str()));
-    let row = |topic: sinew_pubsub::TopicInfo| {
-        json!({
-            "topic": topic.topic.as_str(),
-            "matched": topic.matched,
-            "matched_here": topic.local,
-            "published": topic.published,
-            "unheard": topic.unheard,
-            "every_ms": topic.every_ms,
-            "thinned": topic.thinned,
-        })
+    let row = |topic: sinew_pubsub::TopicInfo| api::Topic {
+        topic: Some(topic.topic.as_str().to_owned()),
+        matched: Some(topic.matched),
+        matched_here: Some(topic.local),
+        published: Some(topic.published),
+        unheard: Some(topic.unheard),
+        every_ms: topic.every_ms,
+        thinned: Some(topic.thinned),
     };
     topics.into_iter().map(row).collect()
 }

@@ -1,20 +1,20 @@
 //! `sinew clients`: the clients connected to a node.
 
-use serde_json::Value;
+use sinew_observe::api::{Client, SlowSubscription};
 
-use super::admin::{self, Admin};
+use super::admin::{self, Admin, Verbatim};
 use super::table::Listing;
 use crate::cli::{Clients, Common};
 use crate::exit::Code;
-use crate::human::{age, fill, short};
+use crate::human::{age, cell, fill, short};
 use crate::output::Output;
 
 pub(super) async fn run(clients: Clients, common: Common, output: Output) -> anyhow::Result<Code> {
     let admin = Admin::find(clients.admin, &common).await?;
-    let view = admin::view(&admin, "/api/v1/clients", common.timeout()).await?;
-    let is_slow = |row: &Value| fullest(row).is_some() || number(row, "missed") > 0;
-    let mut rows: Vec<_> = view.as_array().into_iter().flatten().filter(|row| !clients.slow || is_slow(row)).collect();
-    rows.sort_by_key(|row| number(row, "session"));
+    let view: Vec<Verbatim<Client>> = admin::view(&admin, "/api/v1/clients", common.timeout()).await?;
+    let keeps_up = |row: &Client| row.slow.is_empty() && row.missed == Some(0);
+    let mut rows: Vec<_> = view.iter().filter(|row| !(clients.slow && keeps_up(row))).collect();
+    rows.sort_by_key(|row| row.session);
     let listing = Listing {
         head: ["ID", "NAME", "PEER", "ACCESS", "PROTOCOL", "VIA", "FROM", "AGE", "SUBS", "QUEUED", "MISSED", "SLOWEST"],
         nothing: if clients.slow { "every client keeps up" } else { "no client is connected" },
@@ -23,33 +23,25 @@ pub(super) async fn run(clients: Clients, common: Common, output: Output) -> any
     Ok(Code::Ok)
 }
 
-fn number(row: &Value, key: &str) -> u64 {
-    row[key].as_u64().unwrap_or(0)
-}
-
 /// The pattern and fill level, in percent, of the client's fullest slow subscription.
-fn fullest(row: &Value) -> Option<(&str, f64)> {
-    let slow = row["slow"].as_array()?.iter();
-    let levels =
-        slow.map(|one| (one["pattern"].as_str().unwrap_or("?"), fill(number(one, "queued"), number(one, "capacity"))));
-    levels.max_by(|a, b| a.1.total_cmp(&b.1))
+fn fullest(row: &Client) -> Option<(&String, f64)> {
+    let level = |one: &SlowSubscription| Some(fill(one.queued?, one.capacity?));
+    row.slow.iter().filter_map(|one| one.pattern.as_ref().zip(level(one))).max_by(|a, b| a.1.total_cmp(&b.1))
 }
 
-fn cells(row: &Value) -> [String; 12] {
-    let text = |key: &str| row[key].as_str().filter(|text| !text.is_empty()).unwrap_or("-").to_owned();
-    let count = |key| number(row, key).to_string();
+fn cells(row: &Client) -> [String; 12] {
     [
-        count("session"),
-        text("name"),
-        short(&text("peer")),
-        text("access_name"),
-        text("protocol"),
-        text("transport"),
-        text("remote"),
-        age(number(row, "connected_seconds")),
-        count("subscriptions"),
-        count("queued"),
-        count("missed"),
-        fullest(row).map_or_else(|| "-".to_owned(), |(pattern, percent)| format!("{pattern} ({percent:.0} % full)")),
+        cell(row.session),
+        cell(Some(&row.name)),
+        cell(Some(short(&row.peer))),
+        cell(row.access_name.as_ref()),
+        cell(Some(&row.protocol)),
+        cell(Some(&row.transport)),
+        cell(Some(&row.remote)),
+        cell(row.connected_seconds.map(age)),
+        cell(row.subscriptions),
+        cell(row.queued),
+        cell(row.missed),
+        cell(fullest(row).map(|(pattern, percent)| format!("{pattern} ({percent:.0} % full)"))),
     ]
 }

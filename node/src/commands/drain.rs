@@ -4,11 +4,13 @@ use std::time::Duration;
 
 use anyhow::bail;
 use indicatif::ProgressBar;
+use serde::de::IgnoredAny;
 use serde_json::{Value, json};
+use sinew_observe::api::MayStop;
 use sinew_replica::Retirement;
 use tokio::time::{Instant, sleep};
 
-use super::admin::{self, Admin};
+use super::admin::{self, Admin, Verbatim};
 use crate::cli::{Common, Drain};
 use crate::exit::{Code, code_of, failure};
 use crate::human::bytes;
@@ -22,16 +24,16 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(crate) async fn run(drain: Drain, common: Common, output: Output) -> anyhow::Result<Code> {
     let admin = Admin::find_named(drain.admin, &common).await?;
-    let node = admin::view(&admin, "/api/v1/node", common.timeout()).await?["node"].clone();
+    let node = admin::node(&admin, common.timeout()).await?.id.node;
     if drain.retire {
         retire(&admin, drain.wait, output).await?;
-    } else if let Ok(answer) = admin::view(&admin, "/api/v1/may-stop", common.timeout()).await
-        && let Some(reason) = answer["reason"].as_str()
+    } else if let Ok(MayStop { reason: Some(reason), .. }) =
+        admin::view(&admin, "/api/v1/may-stop", common.timeout()).await
     {
         output.say_always(format_args!("warning: {reason}. Keep this node's data directory, and start it again"));
     }
 
-    match admin::post(&admin, "/api/v1/drain", common.timeout()).await? {
+    match admin::post::<Value>(&admin, "/api/v1/drain", common.timeout()).await? {
         (202, _) => {}
         (501, _) if drain.retire => {
             bail!("the node is embedded, and keeps running: stop its program cleanly to finish the retirement")
@@ -56,11 +58,11 @@ async fn retire(admin: &Admin, patience: Duration, output: Output) -> anyhow::Re
     let mut advanced = Instant::now();
     let mut shown: Option<(Retirement, Instant)> = None;
     loop {
-        let (status, answer) = admin::post(admin, "/api/v1/drain/retire", patience).await?;
-        let mut state = answer["error"].as_str().unwrap_or_default().to_owned();
+        let (status, answer) = admin::post::<Verbatim<IgnoredAny>>(admin, "/api/v1/drain/retire", patience).await?;
+        let mut state = answer.error();
         match status {
             200 => {
-                let step: Retirement = serde_json::from_value(answer)?;
+                let step: Retirement = serde_json::from_value(answer.json)?;
                 state = describe(&step);
                 if shown.as_ref().is_none_or(|(last, at)| is_news(&step, last, at.elapsed())) {
                     output.say(&state);
@@ -111,11 +113,11 @@ async fn ended(admin: &Admin, limit: Duration, bar: Option<&ProgressBar>) {
     let asked = Instant::now();
     loop {
         sleep(POLL_INTERVAL).await;
-        match admin::view(admin, "/api/v1/node", limit).await {
-            Ok(node) if is_younger(&node, asked.elapsed()) => return,
+        match admin::node(admin, limit).await {
+            Ok(node) if node.uptime_seconds.is_some_and(|uptime| uptime < asked.elapsed().as_secs()) => return,
             Ok(node) => {
-                if let Some(bar) = bar {
-                    bar.set_message(format!("draining: {} clients are left", node["clients"]));
+                if let Some((bar, clients)) = bar.zip(node.clients) {
+                    bar.set_message(format!("draining: {clients} clients are left"));
                     bar.tick();
                 }
             }
@@ -124,8 +126,4 @@ async fn ended(admin: &Admin, limit: Duration, bar: Option<&ProgressBar>) {
             Err(_) => {}
         }
     }
-}
-
-fn is_younger(node: &Value, than: Duration) -> bool {
-    node["uptime_seconds"].as_u64().is_some_and(|uptime| uptime < than.as_secs())
 }

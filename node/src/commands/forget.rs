@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use anyhow::bail;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use serde_json::Value;
+use sinew_observe::api::Forgotten;
 
-use super::admin::{self, Admin};
+use super::admin::{self, Admin, Verbatim};
 use crate::cli::{Common, Forget};
 use crate::exit::{Code, failure, usage};
 use crate::human::{clean, node_name};
@@ -21,19 +21,20 @@ pub(crate) async fn run(forget: Forget, common: Common, output: Output) -> anyho
 
     for node in &forget.nodes {
         let path = format!("/api/v1/drain/forget?node={}", utf8_percent_encode(node, NON_ALPHANUMERIC));
-        let answer = match admin::post(&admin, &path, common.timeout().max(LEAST_TIMEOUT)).await? {
-            (200, answer) => answer,
-            (400, answer) => return Err(usage(clean(answer["error"].as_str().unwrap_or_default()))),
-            (404, _) => bail!("{}: the node's release cannot forget nodes", admin.address),
-            (status, answer) => bail!("{}: status {status}: {answer}", admin.address),
-        };
+        let answer =
+            match admin::post::<Verbatim<Forgotten>>(&admin, &path, common.timeout().max(LEAST_TIMEOUT)).await? {
+                (200, answer) => answer,
+                (400, answer) => return Err(usage(clean(&answer.error()))),
+                (404, _) => bail!("{}: the node's release cannot forget nodes", admin.address),
+                (status, answer) => bail!("{}: status {status}: {}", admin.address, answer.json),
+            };
 
         // A program without a data directory leaves a node of its name behind at each crash.
-        let mut forgotten = names(&answer["forgotten"]);
+        let mut forgotten: Vec<_> = answer.forgotten.iter().map(node_name).collect();
         forgotten.dedup();
 
         output.result(&answer, format_args!("forgotten: {}", forgotten.join(", ")))?;
-        unconfirmed.extend(names(&answer["unconfirmed"]));
+        unconfirmed.extend(answer.unconfirmed.iter().map(node_name));
     }
 
     unconfirmed.sort();
@@ -43,8 +44,4 @@ pub(crate) async fn run(forget: Forget, common: Common, output: Output) -> anyho
         return Err(failure(Code::TimedOut, text));
     }
     Ok(Code::Ok)
-}
-
-fn names(nodes: &Value) -> Vec<String> {
-    nodes.as_array().into_iter().flatten().map(node_name).collect()
 }

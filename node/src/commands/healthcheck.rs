@@ -1,8 +1,9 @@
 //! `sinew healthcheck`: asks a node whether it is ready. Made for containers, which may have no shell or HTTP client.
 
-use serde_json::{Value, json};
+use serde_json::json;
+use sinew_observe::api::{Failing, Report};
 
-use super::admin::{self, Admin};
+use super::admin::{self, Admin, Verbatim};
 use crate::cli::{AdminFlags, Common};
 use crate::exit::Code;
 use crate::output::Output;
@@ -10,7 +11,7 @@ use crate::output::Output;
 pub(crate) async fn run(flags: AdminFlags, common: Common, output: Output) -> anyhow::Result<Code> {
     let asked = async {
         let admin = Admin::find_named(flags, &common).await?;
-        admin::get(&admin, "/readyz", common.timeout()).await
+        admin::get::<Verbatim<Report>>(&admin, "/readyz", common.timeout()).await
     };
     let (status, report) = match asked.await {
         Ok(answer) => answer,
@@ -27,24 +28,25 @@ pub(crate) async fn run(flags: AdminFlags, common: Common, output: Output) -> an
 }
 
 /// The failing checks in words.
-pub(super) fn failing(report: &Value) -> String {
-    let mut rows: Vec<_> = report["failing"].as_array().into_iter().flatten().collect();
+pub(super) fn failing(report: &Report) -> String {
+    let mut rows: Vec<_> = report.failing.iter().collect();
     // A new node that cannot join also fails this check, and the cause should come first.
-    rows.sort_by_key(|row| row["check"] == "rollout");
+    rows.sort_by_key(|row| row.check == "rollout");
 
     let words =
-        |row: &Value| format!("{}: {}", row["check"].as_str().unwrap_or("?"), row["reason"].as_str().unwrap_or("?"));
+        |row: &Failing| [&row.check, &row.reason].map(|text| if text.is_empty() { "?" } else { text }).join(": ");
     rows.into_iter().map(words).collect::<Vec<_>>().join("; ")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::commands::admin::answer;
 
     #[test]
     fn what_fails_is_put_into_words() {
-        let report = json!({ "failing": [{ "check": "serving", "reason": "draining" }, { "check": "x" }] });
+        let report = answer(json!({ "failing": [{ "check": "serving", "reason": "draining" }, { "check": "x" }] }));
         assert_eq!(failing(&report), "serving: draining; x: ?");
-        assert_eq!(failing(&json!({})), "");
+        assert_eq!(failing(&answer(json!({}))), "");
     }
 }

@@ -2,29 +2,28 @@
 
 use std::io::{self, IsTerminal};
 
-use serde_json::Value;
+use sinew_observe::api::Peer;
 
-use super::admin::{self, Admin};
+use super::admin::{self, Admin, Verbatim};
 use super::table::Listing;
 use crate::cli::{AdminFlags, Common};
 use crate::exit::Code;
-use crate::human::node_name;
+use crate::human::{cell, node_name};
 use crate::output::Output;
 
 pub(crate) async fn run(flags: AdminFlags, common: Common, output: Output) -> anyhow::Result<Code> {
     let admin = Admin::find(flags, &common).await?;
-    let view = admin::view(&admin, "/api/v1/peers", common.timeout()).await?;
-    let rows = view.as_array().map(Vec::as_slice).unwrap_or_default();
+    let rows: Vec<Verbatim<Peer>> = admin::view(&admin, "/api/v1/peers", common.timeout()).await?;
     let listing = Listing {
         head: arranged(["NODE", "STATE", "PATH", "RTT", "REGION", "SUBSCRIPTIONS", "CLIENTS CONNECT TO", "NAME"]),
         nothing: "no other node is known here",
     };
-    listing.print(output, rows, |row| *row, |row| arranged(line(row)))?;
+    listing.print(output, &rows, |row| *row, |row| arranged(line(row)))?;
 
     // Scripts read the columns, so in a pipe the relays are named beside the table.
     if !output.is_json() && !io::stdout().is_terminal() {
         for (row, relay) in rows.iter().filter_map(|row| Some((row, relay_name(row)?))) {
-            output.say(format_args!("{} is relayed via {relay}", node_name(row)));
+            output.say(format_args!("{} is relayed via {relay}", node_name(&row.id)));
         }
     }
     Ok(Code::Ok)
@@ -36,25 +35,23 @@ fn arranged<T>(mut columns: [T; 8]) -> [T; 8] {
     columns
 }
 
-fn line(row: &Value) -> [String; 8] {
-    let text = |name: &str| row[name].as_str().unwrap_or("-").to_owned();
-    let rtt = row["rtt_us"].as_u64().map_or_else(|| "-".to_owned(), |us| format!("{:.1} ms", us as f64 / 1000.0));
-    let client = row["client"].as_array().map(Vec::as_slice).unwrap_or_default();
-    let client = client.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(" ");
-    let interest = row["patterns"].as_u64().unwrap_or(0).to_string();
-    let state = if row["blocked"].is_string() { "no-link".to_owned() } else { text("state") };
-    let path = if io::stdout().is_terminal() { path_with_relay(row) } else { text("path") };
-    [text("node"), state, path, rtt, text("region"), interest, client, node_name(row)]
+fn line(row: &Peer) -> [String; 8] {
+    let text = |text: &Option<String>| text.as_deref().unwrap_or("-").to_owned();
+    let rtt = row.traffic.as_ref().and_then(|traffic| traffic.rtt_us).map(|us| format!("{:.1} ms", us as f64 / 1000.0));
+    let interest = cell(row.traffic.as_ref().and_then(|traffic| traffic.patterns));
+    let state = if row.blocked().is_some() { "no-link".to_owned() } else { text(&row.state) };
+    let path = if io::stdout().is_terminal() { path_with_relay(row) } else { text(&row.path) };
+    [text(&row.id.node), state, path, cell(rtt), text(&row.region), interest, row.client.join(" "), node_name(&row.id)]
 }
 
-fn path_with_relay(row: &Value) -> String {
-    let path = row["path"].as_str().unwrap_or("-");
+fn path_with_relay(row: &Peer) -> String {
+    let path = row.path.as_deref().unwrap_or("-");
     plain_path(&relay_name(row).map_or_else(|| path.to_owned(), |relay| format!("{path} via {relay}")))
 }
 
 /// The node that carries the traffic to the node of this row. Releases before 0.1.7 do not name it.
-pub(super) fn relay_name(row: &Value) -> Option<String> {
-    row["relay"].is_object().then(|| node_name(&row["relay"]))
+pub(super) fn relay_name(row: &Peer) -> Option<String> {
+    row.traffic.as_ref()?.relay.as_ref().map(node_name)
 }
 
 /// Links open on demand, so a connected node without one is healthy. People take the API's "none" for a fault.
@@ -67,12 +64,14 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::commands::admin::answer;
 
     #[test]
     fn a_relayed_path_names_its_relay() {
-        let shown = |path: &str| path_with_relay(&json!({ "path": path, "relay": { "node": "id", "name": "hub" } }));
+        let shown =
+            |path: &str| path_with_relay(&answer(json!({ "path": path, "relay": { "node": "id", "name": "hub" } })));
         assert_eq!(["relayed", "none, overlay relayed"].map(shown), ["relayed via hub", "idle (relayed via hub)"]);
-        assert_eq!(path_with_relay(&json!({ "path": "relayed" })), "relayed");
+        assert_eq!(path_with_relay(&answer(json!({ "path": "relayed" }))), "relayed");
     }
 
     #[test]

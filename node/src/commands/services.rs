@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
+use anyhow::Context;
 use futures::TryFutureExt;
 use futures::future::{select_all, try_join_all};
-use serde_json::{Value, json};
+use serde_json::json;
 use sinew_client::{Client, Reconnect, Service, ServiceSummaryRow};
+use sinew_observe::api::{Load, Loads};
 
 use super::admin::{self, Admin};
 use super::connect::{close_on_error, connect, ensure_responsive, lease_refused, within};
@@ -14,6 +16,7 @@ use super::signals::Signals;
 use super::table::Listing;
 use crate::cli::{AdminFlags, Common, Svc};
 use crate::exit::Code;
+use crate::human::cell;
 use crate::output::Output;
 
 pub(crate) async fn run(command: Svc, common: Common, output: Output) -> anyhow::Result<Code> {
@@ -60,36 +63,29 @@ async fn with_client(
 }
 
 async fn load(name: Option<String>, admin: AdminFlags, common: &Common, output: Output) -> anyhow::Result<Code> {
-    const COUNTS: [&str; 4] = ["running", "free", "waiting", "no_provider"];
-
     let admin = Admin::find(admin, common).await?;
-    let view = admin::view(&admin, "/api/v1/load", common.timeout()).await?;
-    let missing: Vec<_> = view["missing"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
-    let procedures = &view["procedures"];
-    let names: Vec<&String> = match &name {
-        Some(name) => vec![name],
-        None => procedures.as_object().into_iter().flat_map(|all| all.keys()).collect(),
-    };
+    let Loads::<Option<u64>> { procedures, missing } = admin::view(&admin, "/api/v1/load", common.timeout()).await?;
+    let procedures = procedures.context("the node does not report the load of its procedures")?;
+    let names: Vec<&String> = name.as_ref().map_or_else(|| procedures.keys().collect(), |name| vec![name]);
 
-    let counts = |name: &str| COUNTS.map(|key| procedures[name][key].as_u64().unwrap_or(0));
+    let idle = Load { running: Some(0), free: Some(0), waiting: Some(0), no_provider: Some(0) };
     let json = |name: &&String| {
-        let mut row = json!({ "name": name, "complete": missing.is_empty() });
-        for (key, count) in COUNTS.into_iter().zip(counts(name)) {
-            row[key] = count.into();
-        }
+        let mut row = json!(procedures.get(*name).unwrap_or(&idle));
+        row["name"] = json!(name);
+        row["complete"] = json!(missing.as_ref().map(Vec::is_empty));
         row
     };
     let cells = |name: &&String| {
-        let [running, free, waiting, no_provider] = counts(name).map(|count| count.to_string());
-        [running, free, waiting, no_provider, (*name).clone()]
+        let load = procedures.get(*name).unwrap_or(&idle);
+        [cell(load.running), cell(load.free), cell(load.waiting), cell(load.no_provider), (*name).clone()]
     };
 
     let head = ["RUNNING", "FREE", "WAITING", "NO-PROVIDER", "NAME"];
     Listing { head, nothing: "no procedure is served or called" }.print(output, names, json, cells)?;
-    if let Some(name) = name.filter(|name| procedures.get(name).is_none()) {
+    if let Some(name) = name.filter(|name| !procedures.contains_key(name)) {
         output.say(format_args!("no node reports a provider of {name}, or a call to it"));
     }
-    if !missing.is_empty() {
+    if let Some(missing) = missing.filter(|missing| !missing.is_empty()) {
         output.say_always(format_args!("not counted, because they are silent: {}", missing.join(", ")));
     }
     Ok(Code::Ok)

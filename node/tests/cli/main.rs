@@ -1,5 +1,6 @@
 //! The command line, as people and scripts use it.
 
+mod answers;
 mod calls;
 mod command_line;
 mod daily;

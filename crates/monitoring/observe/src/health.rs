@@ -1,5 +1,4 @@
 use std::borrow::Cow;
-use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,8 +10,8 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
-use serde::Serialize;
-use serde_json::Value;
+
+use crate::api::{CheckState, Facts, Failing, Report};
 
 /// A node's named health checks. Clones share them.
 ///
@@ -23,7 +22,7 @@ pub struct Health(Arc<Inner>);
 #[derive(Debug, Default)]
 struct Inner {
     rows: Mutex<Vec<Row>>,
-    facts: Mutex<BTreeMap<&'static str, Value>>,
+    facts: Mutex<Facts>,
     first_readiness: FirstReadiness,
 }
 
@@ -181,9 +180,9 @@ impl Health {
         drop(probes);
     }
 
-    /// Sets an informational field, such as `open`, that every report includes.
-    pub fn state_fact(&self, name: &'static str, value: impl Into<Value>) {
-        self.0.facts.lock().insert(name, value.into());
+    /// Sets informational fields, such as `open`, that every report includes. `change` must not call [`Health`].
+    pub fn state_facts(&self, change: impl FnOnce(&mut Facts)) {
+        change(&mut self.0.facts.lock());
     }
 
     /// For a check that holds a starting node back, but must not turn its clients away later.
@@ -287,47 +286,6 @@ impl Collector for Health {
         }
         Ok(())
     }
-}
-
-/// The results of the checks. Serialized as the response of `/livez` and `/readyz`.
-#[derive(Debug, Clone, PartialEq, Serialize)]
-pub struct Report {
-    /// Whether nothing fails.
-    pub ok: bool,
-    /// The failing checks.
-    pub failing: Vec<Failing>,
-    /// Names of the passing checks.
-    pub passing: Vec<Cow<'static, str>>,
-    /// All checks, in the order they were added.
-    pub checks: Vec<CheckState>,
-    /// Facts, see [`Health::state_fact`].
-    #[serde(flatten)]
-    pub facts: BTreeMap<&'static str, Value>,
-}
-
-/// A check that fails.
-#[derive(Debug, Clone, PartialEq, Serialize)]
-pub struct Failing {
-    /// Its name.
-    pub check: Cow<'static, str>,
-    /// The cause.
-    pub reason: Cow<'static, str>,
-    /// For how long.
-    pub for_seconds: f64,
-}
-
-/// One check at one moment.
-#[derive(Debug, Clone, PartialEq, Serialize)]
-pub struct CheckState {
-    /// Its name.
-    pub check: Cow<'static, str>,
-    /// Whether it passes.
-    pub ok: bool,
-    /// Why it fails.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub reason: Option<Cow<'static, str>>,
-    /// For how long it has passed, or failed.
-    pub for_seconds: f64,
 }
 
 /// A check that has started to fail or passes again.

@@ -6,6 +6,7 @@
 #![warn(missing_docs)]
 
 mod admin;
+pub mod api;
 mod events;
 mod gzip;
 mod health;
@@ -22,7 +23,7 @@ mod viewers;
 
 pub use admin::{Admin, AdminConfig, Guard, LocalPass, Query, Route, RouteError, View, Views, console_file};
 pub use events::{Events, Recorded, RoutingEvent, wall_clock_ms};
-pub use health::{Check, CheckState, Failing, FirstReadiness, Health, Heartbeat, Report, Scope, StatusChange};
+pub use health::{Check, FirstReadiness, Health, Heartbeat, Scope, StatusChange};
 pub use loopback::{CLIENT_ADDRESS_HEADER, FORWARDING_HEADERS, TrustLoopback};
 pub use metrics::{
     CacheCounters, CallSeries, Fill, Handles, Histogram, Metrics, ProcedureMetrics, Queues, Reading, Readings,

@@ -38,7 +38,7 @@ impl PeerCheck {
         });
         let asked = overlay.clone();
         health.probe("identity", Scope::Ready, move || asked.status().refusal().map_or(Ok(()), Err));
-        health.state_fact("alone", false);
+        health.state_facts(|facts| facts.alone = Some(false));
         Self { others, health: health.clone(), isolation: Isolation::default(), had_peers: false, alone }
     }
 
@@ -48,13 +48,13 @@ impl PeerCheck {
         let why = status.alone().or_else(|| not_joined.clone());
         self.had_peers |= status.peers > 0;
         let alone = self.isolation.lasts(why.is_some(), now);
-        self.health.state_fact("not_joined", not_joined.filter(|_| alone));
-        self.health.state_fact("alone_because", why.clone().filter(|_| alone));
+        self.health.state_facts(|facts| facts.not_joined = Some(not_joined.filter(|_| alone)));
+        self.health.state_facts(|facts| facts.alone_because = Some(why.clone().filter(|_| alone)));
         if alone == self.alone.load(Ordering::Relaxed) {
             return;
         }
         // Set the report's `alone` field first, so that a passing report never lacks it.
-        self.health.state_fact("alone", alone);
+        self.health.state_facts(|facts| facts.alone = Some(alone));
         self.alone.store(alone, Ordering::Relaxed);
         match why {
             Some(_) if self.had_peers => {

@@ -36,7 +36,7 @@ pub(crate) async fn watch(dir: PathBuf, health: Health, first: oneshot::Sender<(
         let facts = health.clone();
         let mut trying = spawn_blocking(move || {
             let former: Vec<_> = former_store::list(&tried).iter().map(|path| path.display().to_string()).collect();
-            facts.state_fact("former_stores", former);
+            facts.state_facts(|facts| facts.former_stores = Some(former));
             write(&tried)
         });
         let written = match timeout(TIMEOUT, &mut trying).await {

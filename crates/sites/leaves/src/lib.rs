@@ -40,4 +40,4 @@ mod uplink;
 pub use declared::DeclaredCopy;
 pub use dial::{UplinkConfig, UplinkError};
 pub use leaves::{Leaves, LeavesConfig};
-pub use roster::LinkRow;
+pub use roster::{CopyRow, LinkRow};

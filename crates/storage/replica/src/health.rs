@@ -1,12 +1,11 @@
 //! The health of the realm's store, as any node can tell it.
 
-use serde_json::{Value, json};
+use sinew_observe::api::{MajoritySite, Store};
 use sinew_store::Space;
 
 use crate::consensus::lag::CAUGHT_UP;
 use crate::error::LogError;
 use crate::hold::Hold;
-use crate::majority_site::MajoritySite;
 use crate::notice::{Counts, DiskFault};
 use crate::shared::Shared;
 use crate::status::{ReplicaStatus, Status};
@@ -97,36 +96,36 @@ impl StoreHealth {
         self.has_leader && self.counts.may_fail.is_some()
     }
 
-    fn disks(&self, fault: DiskFault) -> Vec<&str> {
-        let mut names: Vec<_> = self.disks.iter().filter(|disk| disk.1 == fault).map(|disk| disk.0.as_str()).collect();
+    fn disks(&self, fault: DiskFault) -> Vec<String> {
+        let mut names: Vec<_> = self.disks.iter().filter(|disk| disk.1 == fault).map(|disk| disk.0.clone()).collect();
         names.sort_unstable();
         names.dedup();
         names
     }
 
     /// The field `store` of the health reports.
-    pub(crate) fn fact(&self, majority_site: Option<&MajoritySite>) -> Value {
-        json!({
-            "has_leader": self.has_leader,
-            "writable": self.is_writable(),
-            "problem": self.problem,
-            "damage": self.damage,
-            "may_fail": self.counts.may_fail,
-            "format": self.counts.format,
-            "replicas": self.counts.copies,
-            "replicas_behind": self.counts.behind,
-            "replicas_missing": self.counts.missing,
-            "replicas_differing": self.counts.differ,
-            "low_disks": self.disks(DiskFault::Low),
-            "full_disks": self.disks(DiskFault::Full),
-            "stalled_disks": self.disks(DiskFault::Stalled),
-            "full_streams": self.counts.full,
-            "time_unconfirmed": self.counts.jump,
-            "second_log_on": self.losers,
-            "majority_site": majority_site,
-            "free_bytes": self.free_bytes,
-            "retired": self.is_retired,
-        })
+    pub(crate) fn fact(self, majority_site: Option<MajoritySite>) -> Store {
+        Store {
+            has_leader: self.has_leader,
+            writable: Some(self.is_writable()),
+            may_fail: self.counts.may_fail,
+            format: self.counts.format,
+            replicas: Some(self.counts.copies.into()),
+            replicas_behind: Some(self.counts.behind.into()),
+            replicas_missing: Some(self.counts.missing.into()),
+            replicas_differing: Some(self.counts.differ.into()),
+            low_disks: self.disks(DiskFault::Low),
+            full_disks: self.disks(DiskFault::Full),
+            stalled_disks: self.disks(DiskFault::Stalled),
+            full_streams: Some(self.counts.full.into()),
+            time_unconfirmed: self.counts.jump,
+            problem: self.problem,
+            damage: self.damage,
+            second_log_on: self.losers,
+            majority_site,
+            free_bytes: self.free_bytes,
+            retired: self.is_retired,
+        }
     }
 
     /// All are 0 in a realm without a store.

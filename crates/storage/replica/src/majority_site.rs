@@ -1,44 +1,29 @@
 //! Notices that a majority of the replicas is behind one router.
 
-use std::net::IpAddr;
-
-use serde::Serialize;
+use sinew_observe::api::MajoritySite;
 
 use crate::network::Peer;
 use crate::shared::Shared;
 
-/// While this site's uplink is down, the rest of the realm has no store.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub(crate) struct MajoritySite {
-    /// The outer address of its NAT.
-    pub(crate) router: IpAddr,
-    /// The names of its nodes with a replica.
-    pub(crate) nodes: Vec<String>,
-    /// How many replicas there are at all sites.
-    pub(crate) replicas: usize,
-}
+pub(crate) fn find(shared: &Shared) -> Option<MajoritySite> {
+    let replicas = voters(shared);
+    let mut locations = shared.locations();
+    locations.retain(|location| replicas.iter().any(|peer| peer.node == location.node));
 
-impl MajoritySite {
-    pub(crate) fn of(shared: &Shared) -> Option<Self> {
-        let replicas = voters(shared);
-        let mut locations = shared.locations();
-        locations.retain(|location| replicas.iter().any(|peer| peer.node == location.node));
+    locations.iter().filter_map(|location| location.router).find_map(|router| {
+        let site: Vec<_> = locations.iter().filter(|location| location.router == Some(router)).collect();
 
-        locations.iter().filter_map(|location| location.router).find_map(|router| {
-            let site: Vec<_> = locations.iter().filter(|location| location.router == Some(router)).collect();
+        // A server in a cloud often has a NAT of its own.
+        let is_one_server = matches!(site[..], [only] if only.is_public);
+        if 2 * site.len() <= replicas.len() || is_one_server {
+            return None;
+        }
 
-            // A server in a cloud often has a NAT of its own.
-            let is_one_server = matches!(site[..], [only] if only.is_public);
-            if 2 * site.len() <= replicas.len() || is_one_server {
-                return None;
-            }
-
-            let there = replicas.iter().filter(|peer| site.iter().any(|location| location.node == peer.node));
-            let mut nodes: Vec<_> = there.map(|peer| peer.name.clone()).collect();
-            nodes.sort();
-            Some(Self { router, nodes, replicas: replicas.len() })
-        })
-    }
+        let there = replicas.iter().filter(|peer| site.iter().any(|location| location.node == peer.node));
+        let mut nodes: Vec<_> = there.map(|peer| peer.name.clone()).collect();
+        nodes.sort();
+        Some(MajoritySite { router: Some(router), nodes, replicas: Some(replicas.len()) })
+    })
 }
 
 /// A node without a replica does not know which replicas vote, so it counts all.

@@ -4,12 +4,12 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 
 use futures::{StreamExt, stream};
-use serde_json::Value;
+use sinew_observe::api::Node;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::server::DEFAULT_ADDRESS;
-use super::{Admin, view};
+use super::{Admin, node};
 use crate::cli::Common;
 use crate::human::node_name;
 use crate::output::Output;
@@ -22,7 +22,7 @@ pub(crate) const AT_ONCE: usize = 64;
 pub(crate) struct Embedded {
     pub(crate) admin: Admin,
     /// What `/api/v1/node` says. `None` if the node does not answer, as when its process is stopped.
-    status: Option<Value>,
+    status: Option<Node>,
 }
 
 impl Embedded {
@@ -48,16 +48,16 @@ impl Embedded {
 
     async fn ask(socket: PathBuf, common: &Common) -> Self {
         let admin = Admin { address: format!("unix://{}", socket.display()), token: None };
-        let status = view(&admin, "/api/v1/node", common.timeout()).await.ok();
+        let status = node(&admin, common.timeout()).await.ok();
         Self { admin, status }
     }
 
     fn may_serve(&self, realm: &str) -> bool {
-        self.status.as_ref().is_none_or(|status| status["realm"] == realm)
+        self.status.as_ref().and_then(|status| status.realm.as_deref()).is_none_or(|own| own == realm)
     }
 
     pub(super) fn has_id(&self, id: &str) -> bool {
-        self.status.as_ref().is_some_and(|status| status["node"] == id)
+        self.status.as_ref().is_some_and(|status| status.id.node.as_deref() == Some(id))
     }
 
     /// Whether the program has closed its node since it was found.
@@ -82,7 +82,7 @@ impl Embedded {
         let address = &self.admin.address;
         let Some(status) = &self.status else { return format!("an embedded node that does not answer at {address}") };
 
-        let realm = status["realm"].as_str().unwrap_or("?");
-        format!("the embedded node {} of realm {realm} at {address}", node_name(status))
+        let realm = status.realm.as_deref().unwrap_or("?");
+        format!("the embedded node {} of realm {realm} at {address}", node_name(&status.id))
     }
 }

@@ -5,7 +5,7 @@ use sinew_node::Address;
 
 use super::embedded::Embedded;
 use super::server::DEFAULT_ADDRESS;
-use super::{Admin, view};
+use super::{Admin, node};
 use crate::cli::{AdminFlags, Common};
 use crate::commands::connect::connect_to_named;
 use crate::commands::target::Target;
@@ -34,7 +34,7 @@ impl Admin {
             // On a node's host, the file may name another node, whose admin server is out of reach.
             Err(error) => {
                 let local = Self::find_named(flags, common).await?;
-                view(&local, "/api/v1/node", common.timeout()).await.map(|_| local).map_err(|_| error)
+                node(&local, common.timeout()).await.map(|_| local).map_err(|_| error)
             }
         }
     }
@@ -76,8 +76,8 @@ impl Admin {
         }
         // Another host's loopback address would lead to a node on this host, and `drain` would stop that one.
         if admin.ip().is_loopback() && !connection.server.is_loopback() {
-            let local = view(&Self { address: admin.to_string(), token: None }, "/api/v1/node", common.timeout()).await;
-            if !local.is_ok_and(|local| local["node"] == connection.node.to_string().as_str()) {
+            let local = node(&Self { address: admin.to_string(), token: None }, common.timeout()).await;
+            if !local.is_ok_and(|local| local.id.node == Some(connection.node.to_string())) {
                 let text = format!("{}: its admin server listens only on {admin} of its own host", connection.server);
                 return Err(failure(Code::CannotConnect, text));
             }

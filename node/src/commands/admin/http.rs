@@ -8,9 +8,9 @@ use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use hyper::header::{AUTHORIZATION, HOST, HeaderValue};
 use hyper::{Method, Request, Uri};
-use serde_json::Value;
 use sinew_link::HttpConnection;
 use sinew_observe::LocalPass;
+use sinew_observe::api::Failure;
 use tokio::net::{TcpStream, UnixStream};
 
 use super::server::{Admin, unauthorized};
@@ -43,8 +43,8 @@ pub(super) async fn ask(admin: &Admin, method: Method, path: &str) -> anyhow::Re
 
 async fn named_pass(refusal: Answer) -> Option<LocalPass> {
     let body = Limited::new(refusal.body, MAX_REFUSAL).collect().await.ok()?.to_bytes();
-    let body: Value = serde_json::from_slice(&body).ok()?;
-    LocalPass::read(body["detail"][LocalPass::FIELD].as_str()?.as_ref()).ok()
+    let body: Failure = serde_json::from_slice(&body).ok()?;
+    LocalPass::read(body.detail[LocalPass::FIELD].as_str()?.as_ref()).ok()
 }
 
 async fn send(admin: &Admin, method: Method, path: &str, pass: Option<&LocalPass>) -> anyhow::Result<Answer> {

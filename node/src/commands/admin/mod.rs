@@ -7,12 +7,16 @@ mod live;
 mod server;
 mod sse;
 
+use std::ops::Deref;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
 use http_body_util::BodyExt;
 use hyper::Method;
+use serde::de::{DeserializeOwned, Error};
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
+use sinew_observe::api::{Failure, Node};
 
 pub(crate) use self::live::Live;
 use self::server::refused;
@@ -22,27 +26,65 @@ use crate::exit::{Code, failure};
 /// Largest response body; no real page comes close.
 const MAX_PAGE: usize = 256 << 20;
 
+/// An answer that serializes as it came, so that `--json` neither drops unknown fields nor invents missing ones.
+#[derive(Debug, Serialize)]
+#[serde(transparent)]
+pub(crate) struct Verbatim<T> {
+    pub(crate) json: Value,
+    #[serde(skip)]
+    typed: T,
+}
+
+impl<T> Verbatim<T> {
+    /// The message of an answer that is an error.
+    pub(crate) fn error(&self) -> String {
+        Failure::deserialize(&self.json).unwrap_or_default().error
+    }
+}
+
+impl<T> Deref for Verbatim<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.typed
+    }
+}
+
+impl<'de, T: DeserializeOwned> Deserialize<'de> for Verbatim<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let json = Value::deserialize(deserializer)?;
+        Ok(Self { typed: T::deserialize(&json).map_err(D::Error::custom)?, json })
+    }
+}
+
 /// Status and JSON of one path.
-pub(crate) async fn get(admin: &Admin, path: &str, limit: Duration) -> anyhow::Result<(u16, Value)> {
-    json(admin, text(admin, Method::GET, path, limit).await?)
+pub(crate) async fn get<T: DeserializeOwned>(admin: &Admin, path: &str, limit: Duration) -> anyhow::Result<(u16, T)> {
+    let (status, body) = text(admin, Method::GET, path, limit).await?;
+    Ok((status, parse(admin, &body)?))
 }
 
 /// Sends a POST request and returns the status and JSON body.
-pub(crate) async fn post(admin: &Admin, path: &str, limit: Duration) -> anyhow::Result<(u16, Value)> {
-    json(admin, text(admin, Method::POST, path, limit).await?)
+pub(crate) async fn post<T: DeserializeOwned>(admin: &Admin, path: &str, limit: Duration) -> anyhow::Result<(u16, T)> {
+    let (status, body) = text(admin, Method::POST, path, limit).await?;
+    Ok((status, parse(admin, &body)?))
 }
 
-fn json(admin: &Admin, (status, body): (u16, String)) -> anyhow::Result<(u16, Value)> {
-    let json = serde_json::from_str(&body).context("the answer is not from a sinew admin server");
-    Ok((status, json.with_context(|| admin.address.clone())?))
+fn parse<T: DeserializeOwned>(admin: &Admin, body: &str) -> anyhow::Result<T> {
+    let json = serde_json::from_str(body).context("the answer is not from a sinew admin server");
+    json.with_context(|| admin.address.clone())
 }
 
 /// The JSON at `path`. Any status but 200 is an error.
-pub(crate) async fn view(admin: &Admin, path: &str, limit: Duration) -> anyhow::Result<Value> {
-    match get(admin, path, limit).await? {
-        (200, view) => Ok(view),
-        (status, answer) => bail!("{}{path}: status {status}: {answer}", admin.address),
+pub(crate) async fn view<T: DeserializeOwned>(admin: &Admin, path: &str, limit: Duration) -> anyhow::Result<T> {
+    match text(admin, Method::GET, path, limit).await? {
+        (200, body) => parse(admin, &body),
+        (status, body) => bail!("{}{path}: status {status}: {}", admin.address, parse::<Value>(admin, &body)?),
     }
+}
+
+/// What the node says of itself.
+pub(crate) async fn node(admin: &Admin, limit: Duration) -> anyhow::Result<Node> {
+    view(admin, "/api/v1/node", limit).await
 }
 
 /// The text at `path`. Any status but 200 is an error.
@@ -70,6 +112,12 @@ async fn text(admin: &Admin, method: Method, path: &str, limit: Duration) -> any
         Ok(answer) => answer.with_context(|| admin.address.clone()),
         Err(_) => Err(failure(Code::TimedOut, format!("{}: no answer within {limit:?}", admin.address))),
     }
+}
+
+/// An answer with only these fields.
+#[cfg(test)]
+pub(crate) fn answer<T: DeserializeOwned>(json: Value) -> T {
+    serde_json::from_value(json).expect("any field may be missing")
 }
 
 #[cfg(test)]
@@ -108,7 +156,7 @@ mod tests {
             "HTTP/1.1 503 Service Unavailable\r\nconnection: close\r\n\r\n{\"failing\":[]}",
         ] {
             let (admin, served) = answering(answer, None).await;
-            let (status, json) = get(&admin, "/readyz", LIMIT).await.expect(answer);
+            let (status, json) = get::<Value>(&admin, "/readyz", LIMIT).await.expect(answer);
             assert_eq!((status, json), (503, serde_json::json!({ "failing": [] })), "{answer}");
             let asked = served.await.expect("it has answered");
             assert!(asked.starts_with("GET /readyz HTTP/1.1\r\n") && !asked.contains("Authorization"), "{asked}");
@@ -126,7 +174,7 @@ mod tests {
             "HTTP/1.1 200 OK\r\ncontent-length: 5\r\n\r\nhello",
         ] {
             let (admin, _served) = answering(answer, None).await;
-            assert_eq!(code_of(&get(&admin, "/", LIMIT).await.expect_err(answer)), Code::Failure, "{answer}");
+            assert_eq!(code_of(&get::<Value>(&admin, "/", LIMIT).await.expect_err(answer)), Code::Failure, "{answer}");
         }
     }
 
@@ -135,7 +183,7 @@ mod tests {
         let unauthorized = "HTTP/1.1 401 Unauthorized\r\ncontent-length: 2\r\n\r\n{}";
         for (token, words) in [(None, "asks for its admin token"), (Some("0123456789abcdef"), "does not take this")] {
             let (admin, served) = answering(unauthorized, token).await;
-            let error = view(&admin, "/api/v1/peers", LIMIT).await.expect_err("is refused");
+            let error = node(&admin, LIMIT).await.expect_err("is refused");
             assert_eq!(code_of(&error), Code::Denied);
             assert!(format!("{error:#}").contains(words), "{error:#}");
             let asked = served.await.expect("it has answered");

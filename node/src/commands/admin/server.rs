@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use serde_json::Value;
 use sinew_client::defaults::contexts::Token;
+use sinew_observe::api::Failure;
 
 use crate::exit::{Code, failure};
 
@@ -29,8 +29,8 @@ pub(super) fn refused(admin: &Admin, status: u16, body: &str) -> Option<anyhow::
     match status {
         401 => Some(unauthorized(admin)),
         403 => {
-            let answer: Value = serde_json::from_str(body).unwrap_or_default();
-            let reason = answer["error"].as_str().unwrap_or("status 403");
+            let answer: Failure = serde_json::from_str(body).unwrap_or_default();
+            let reason = if answer.error.is_empty() { "status 403" } else { &answer.error };
             let advice = "use the node's own address in --admin, or give its token with --admin-token";
             Some(failure(Code::Denied, format!("refuses: {reason}; {advice}")))
         }

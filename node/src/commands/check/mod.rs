@@ -13,13 +13,13 @@ mod writes;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use futures::{StreamExt, stream};
-use serde_json::Value;
+use sinew_observe::api::{self, MayStop, Peer, Pool};
 use tokio::time::Instant;
 
 use self::report::{Figure, Finding, Report, State};
 use self::samples::Samples;
 use super::admin::embedded::{AT_ONCE, Embedded};
-use super::admin::{self, Admin, DEFAULT_ADDRESS};
+use super::admin::{self, Admin, DEFAULT_ADDRESS, Verbatim};
 use super::{healthcheck, local};
 use crate::cli::{Check, Common};
 use crate::exit::{Code, code_of, failure};
@@ -51,16 +51,16 @@ fn unanswered(error: &anyhow::Error) -> Finding {
 /// Asks the node that `sinew drain` would stop with the same flags.
 async fn may_stop(check: &Check, common: &Common) -> anyhow::Result<Report> {
     let admin = Admin::find_named(check.admin.clone(), common).await?;
-    let node = admin::view(&admin, "/api/v1/node", common.timeout()).await?;
-    let (status, answer) = admin::get(&admin, "/api/v1/may-stop", common.timeout()).await?;
+    let node = admin::node(&admin, common.timeout()).await?;
+    let (status, answer) = admin::get::<Verbatim<MayStop>>(&admin, "/api/v1/may-stop", common.timeout()).await?;
 
-    let (state, detail) = match answer["may_stop"].as_bool() {
+    let (state, detail) = match answer.may_stop {
         Some(true) => (State::Ok, "this node may stop"),
-        Some(false) => (State::Critical, answer["reason"].as_str().unwrap_or_default()),
+        Some(false) => (State::Critical, answer.reason.as_deref().unwrap_or_default()),
         None if status == 404 => (State::Unknown, "the node's release cannot tell: see `sinew store`"),
-        None => (State::Unknown, answer["error"].as_str().unwrap_or_default()),
+        None => (State::Unknown, &*answer.error()),
     };
-    Ok(Report { name: Some(node_name(&node)), ..Report::new(vec![Finding::new("may_stop", state, detail)]) })
+    Ok(Report { name: Some(node_name(&node.id)), ..Report::new(vec![Finding::new("may_stop", state, detail)]) })
 }
 
 async fn look_for(check: &Check, common: &Common) -> anyhow::Result<Report> {
@@ -101,32 +101,33 @@ async fn worst_embedded(nodes: Vec<Embedded>, check: &Check, common: &Common) ->
 }
 
 pub(super) async fn look(check: &Check, admin: &Admin, limit: Duration) -> anyhow::Result<Report> {
-    let (status, readiness) = admin::get(admin, "/readyz", limit).await?;
+    let (status, readiness) = admin::get::<api::Report>(admin, "/readyz", limit).await?;
     let before = admin::page(admin, "/metrics", limit).await?;
     let since = Instant::now();
     tokio::time::sleep(check.window).await;
     let after = admin::page(admin, "/metrics", limit).await?;
     let seconds = since.elapsed().as_secs_f64();
-    let pool = admin::view(admin, "/api/v1/pool", limit).await?;
-    let node = admin::view(admin, "/api/v1/node", limit).await?;
-    let members = admin::view(admin, "/api/v1/peers", limit).await?;
+    let pool: Option<Pool> = admin::view(admin, "/api/v1/pool", limit).await?;
+    let node = admin::node(admin, limit).await?;
+    let members: Vec<Peer> = admin::view(admin, "/api/v1/peers", limit).await?;
     let (before, after) = (Samples::parse(&before), Samples::parse(&after));
+    let facts = &readiness.facts;
     let mut findings = vec![
         ready(status, &readiness),
         peers(check, &after),
         queues(check, &after),
         drops(check, (&before, &after), seconds),
     ];
-    findings.extend(isolated(&readiness, &members));
-    findings.extend(members::missing(&node));
-    findings.extend(store::state(&readiness["store"]));
-    findings.extend(store::retired(&readiness["store"]));
-    findings.extend(store::set_aside(&readiness["former_stores"]));
-    findings.extend(store::full_streams(&readiness["store"], &after));
+    findings.extend(isolated(facts, &members));
+    findings.extend(node.mesh.as_ref().and_then(members::missing));
+    findings.extend(facts.store().and_then(store::state));
+    findings.extend(facts.store().and_then(store::retired));
+    findings.extend(facts.former_stores.as_deref().and_then(store::set_aside));
+    findings.extend(store::full_streams(facts.store(), &after));
     findings.extend(store::dead_letters(&after));
     findings.extend(store::stalled_sources(&after));
     findings.extend(store::paused_schedules(&after));
-    findings.extend(writes::held(&readiness["stored_topics"]));
+    findings.extend(facts.stored_topics.as_ref().and_then(writes::held));
     findings.extend(issuers::without_keys(&after));
     findings.extend(issuers::without_condition(&after));
     findings.extend(writes::failing(&after));
@@ -137,7 +138,7 @@ pub(super) async fn look(check: &Check, admin: &Admin, limit: Duration) -> anyho
     findings.extend(invite(&after, SystemTime::now()));
     findings.extend(joining::outdated_addresses(&after));
     findings.extend(certificate(&after, SystemTime::now()));
-    findings.extend(links(check, &pool));
+    findings.extend(pool.and_then(|pool| links(check, &pool)));
     findings.extend(blocked(&after));
     findings.extend(congested(&after));
     findings.extend(catching_up(&after));
@@ -151,18 +152,17 @@ pub(super) async fn look(check: &Check, admin: &Admin, limit: Duration) -> anyho
     findings.extend(cpu_wait(check, (&before, &after), seconds));
     findings.extend(lost_log_lines((&before, &after)));
     findings.iter_mut().for_each(|finding| name_members(finding, &members));
-    Ok(Report { name: Some(node_name(&node)), ..Report::new(findings) })
+    Ok(Report { name: Some(node_name(&node.id)), ..Report::new(findings) })
 }
 
 /// Adds the names of the members that a problem is about.
-fn name_members(finding: &mut Finding, members: &Value) {
-    let (label, concerns): (_, fn(&Value) -> bool) = match finding.check {
-        "peers" | "away" | "isolated" => ("down", |member| member["state"] == "down"),
-        "blocked" => ("no link", |member| member["blocked"].is_string()),
+fn name_members(finding: &mut Finding, members: &[Peer]) {
+    let (label, concerns): (_, fn(&Peer) -> bool) = match finding.check {
+        "peers" | "away" | "isolated" => ("down", |member| member.is("down")),
+        "blocked" => ("no link", |member| member.blocked().is_some()),
         _ => return,
     };
-    let names: Vec<_> =
-        members.as_array().into_iter().flatten().filter(|member| concerns(member)).map(node_name).collect();
+    let names: Vec<_> = members.iter().filter(|member| concerns(member)).map(|member| node_name(&member.id)).collect();
     if finding.state != State::Ok && !names.is_empty() {
         finding.detail += &format!(" ({label}: {})", names.join(", "));
     }
@@ -170,16 +170,16 @@ fn name_members(finding: &mut Finding, members: &Value) {
 
 /// Drops for the subscribers of lost nodes. They continue while such a node may return, even if its clients have moved
 /// to other nodes, so they are never critical.
-fn away(check: &Check, (before, after): (&Samples<'_>, &Samples<'_>), seconds: f64) -> Option<Finding> {
+fn away(check: &Check, (before, after): (&Samples, &Samples), seconds: f64) -> Option<Finding> {
     let count =
-        |samples: &Samples<'_>| Some(samples.rows("sinew_dropped_total", "reason").find(|row| row.0 == "node_away")?.1);
+        |samples: &Samples| Some(samples.rows("sinew_dropped_total", "reason").find(|row| row.0 == "node_away")?.1);
     let rate = (count(after)? - count(before)?).max(0.0) / seconds;
     let figure = Figure::at_most("away_per_s", rate, "", check.away_warning, None);
     Some(Finding::measured("away", format!("{rate:.1} drops/s for lost nodes"), vec![figure]))
 }
 
 /// Time that runnable threads waited for a CPU, as a share of the workers' time.
-fn cpu_wait(check: &Check, (before, after): (&Samples<'_>, &Samples<'_>), seconds: f64) -> Option<Finding> {
+fn cpu_wait(check: &Check, (before, after): (&Samples, &Samples), seconds: f64) -> Option<Finding> {
     let name = "sinew_process_cpu_wait_seconds_total";
     let waited = (after.value(name)? - before.value(name)?).max(0.0);
 
@@ -191,22 +191,24 @@ fn cpu_wait(check: &Check, (before, after): (&Samples<'_>, &Samples<'_>), second
 }
 
 /// Warns while log lines are being lost. Earlier losses are only mentioned, or the warning would last until a restart.
-fn lost_log_lines((before, after): (&Samples<'_>, &Samples<'_>)) -> Option<Finding> {
+fn lost_log_lines((before, after): (&Samples, &Samples)) -> Option<Finding> {
     let total = after.value("sinew_log_lost_total")?;
     let lost = (total - before.value("sinew_log_lost_total")?).max(0.0);
     let figure = Figure::at_most("log_lost", lost, "", 0.0, None);
     Some(Finding::measured("log", format!("{total} log lines lost since the start"), vec![figure]))
 }
 
-fn ready(status: u16, readiness: &Value) -> Finding {
-    match (status, readiness["ok"].as_bool()) {
-        (200, Some(true)) if readiness["alone"] == true => {
-            let why = readiness["not_joined"].as_str().or_else(|| readiness["alone_because"].as_str());
+fn ready(status: u16, readiness: &api::Report) -> Finding {
+    let facts = &readiness.facts;
+    match (status, readiness.ok) {
+        (200, true) if facts.alone == Some(true) => {
+            let why = facts.not_joined().or_else(|| facts.alone_because.as_ref()?.as_deref());
             let why = why.unwrap_or("none of its bootstrap nodes is reachable");
             Finding::new("ready", State::Warning, format!("ready, but alone: {why}: see `sinew doctor`"))
         }
-        (200, Some(true)) => Finding::new("ready", State::Ok, "ready"),
-        (503, Some(false)) => {
+        (200, true) => Finding::new("ready", State::Ok, "ready"),
+        // A server that is too busy answers 503 too, but names no check.
+        (503, false) if !readiness.failing.is_empty() => {
             Finding::new("ready", State::Critical, format!("not ready: {}", healthcheck::failing(readiness)))
         }
         _ => Finding::new("ready", State::Unknown, format!("/readyz answers {status} without a readiness state")),
@@ -214,16 +216,15 @@ fn ready(status: u16, readiness: &Value) -> Finding {
 }
 
 /// Warns as soon as the members are lost. A node calls itself alone only later, and the first of a realm never does.
-fn isolated(readiness: &Value, members: &Value) -> Option<Finding> {
-    let members = members.as_array()?;
-    let has = |state: &str| members.iter().any(|member| member["state"] == state);
+fn isolated(facts: &api::Facts, members: &[Peer]) -> Option<Finding> {
+    let has = |state: &str| members.iter().any(|member| member.is(state));
     let detail = "this node is cut off, or all others have failed: see `sinew doctor`";
 
-    (has("down") && !has("up") && readiness["alone"] != true).then(|| Finding::new("isolated", State::Warning, detail))
+    (has("down") && !has("up") && facts.alone != Some(true)).then(|| Finding::new("isolated", State::Warning, detail))
 }
 
 /// The fullest table of the streams, once it is worth a warning. A full one makes all streams refuse what needs it.
-fn tables(samples: &Samples<'_>) -> Option<Finding> {
+fn tables(samples: &Samples) -> Option<Finding> {
     let share = |(table, limit)| {
         let (_, entries) = samples.rows("sinew_stream_table_entries", "table").find(|(name, _)| *name == table)?;
         Some((table, 100.0 * entries / limit))
@@ -235,7 +236,7 @@ fn tables(samples: &Samples<'_>) -> Option<Finding> {
     Some(Finding::new("tables", state, text))
 }
 
-fn invite(samples: &Samples<'_>, now: SystemTime) -> Option<Finding> {
+fn invite(samples: &Samples, now: SystemTime) -> Option<Finding> {
     let until = samples.value("sinew_access_unconfirmed_until").filter(|until| *until > 0.0)?;
     let (state, what) = match now.duration_since(UNIX_EPOCH).is_ok_and(|now| now.as_secs_f64() >= until) {
         true => (State::Critical, "clients refuse this node, because its invite has expired"),
@@ -245,7 +246,7 @@ fn invite(samples: &Samples<'_>, now: SystemTime) -> Option<Finding> {
 }
 
 /// There is no warning ahead, because some certificates last only hours.
-fn certificate(samples: &Samples<'_>, now: SystemTime) -> Option<Finding> {
+fn certificate(samples: &Samples, now: SystemTime) -> Option<Finding> {
     let until = samples.value("sinew_tls_certificate_until").filter(|until| *until > 0.0)?;
     let has_expired = now.duration_since(UNIX_EPOCH).is_ok_and(|now| now.as_secs_f64() > until);
     let detail = "TLS clients refuse this node, because tls.certificate has expired: renew that file";
@@ -253,7 +254,7 @@ fn certificate(samples: &Samples<'_>, now: SystemTime) -> Option<Finding> {
     has_expired.then(|| Finding::new("certificate", State::Critical, detail))
 }
 
-fn peers(check: &Check, samples: &Samples<'_>) -> Finding {
+fn peers(check: &Check, samples: &Samples) -> Finding {
     let Some(value) = samples.value("sinew_peers") else { return missing("peers", "sinew_peers") };
     let critical = (check.min_peers > 0).then(|| f64::from(check.min_peers));
     let figure = Figure { name: "peers".to_owned(), value, unit: "", warning: None, critical, at_least: true };
@@ -264,7 +265,7 @@ fn peers(check: &Check, samples: &Samples<'_>) -> Finding {
     Finding::measured("peers", detail, vec![figure])
 }
 
-fn queues(check: &Check, samples: &Samples<'_>) -> Finding {
+fn queues(check: &Check, samples: &Samples) -> Finding {
     let capacities: Vec<_> = samples.rows("sinew_queue_capacity", "queue").collect();
     let percent = |(queue, depth): (&str, f64)| {
         let (_, capacity) = capacities.iter().find(|(name, capacity)| *name == queue && *capacity > 0.0)?;
@@ -280,9 +281,9 @@ fn queues(check: &Check, samples: &Samples<'_>) -> Finding {
     Finding::measured("queues", detail, figures)
 }
 
-fn drops(check: &Check, (before, after): (&Samples<'_>, &Samples<'_>), seconds: f64) -> Finding {
+fn drops(check: &Check, (before, after): (&Samples, &Samples), seconds: f64) -> Finding {
     let name = "sinew_dropped_total";
-    let counted = |samples: &Samples<'_>| -> Vec<(String, f64)> {
+    let counted = |samples: &Samples| -> Vec<(String, f64)> {
         let rows = samples.rows(name, "reason").filter(|(reason, _)| !EXPECTED_DROPS.contains(reason));
         rows.map(|(reason, count)| (reason.to_owned(), count)).collect()
     };
@@ -305,23 +306,23 @@ fn drops(check: &Check, (before, after): (&Samples<'_>, &Samples<'_>), seconds: 
     Finding::measured("drops", detail, vec![figure])
 }
 
-/// Use of the link pool; `None` for a node without a mesh.
-fn links(check: &Check, pool: &Value) -> Option<Finding> {
-    let (links, max) = (pool["links"].as_f64()?, pool["max"].as_f64().filter(|max| *max > 0.0)?);
+/// Use of the link pool.
+fn links(check: &Check, pool: &Pool) -> Option<Finding> {
+    let (links, max) = (pool.links? as f64, pool.max.filter(|max| *max > 0)? as f64);
     let figure = Figure::at_most("pool", links * 100.0 / max, "%", check.pool_warning, Some(check.pool_critical));
     let detail = format!("{links} of {max} links to other nodes");
     Some(Finding::measured("pool", detail, vec![figure]))
 }
 
 /// Nodes that can't be reached though there is work for them.
-fn blocked(samples: &Samples<'_>) -> Option<Finding> {
+fn blocked(samples: &Samples) -> Option<Finding> {
     let count = samples.value("sinew_peers_blocked").filter(|count| *count > 0.0)?;
     let detail = format!("cannot link to {count} nodes that are up: see `sinew doctor`");
     Some(Finding::new("blocked", State::Warning, detail))
 }
 
 /// Links that are too slow for their messages. No queue needs to be full for the messages to be seconds late.
-fn congested(samples: &Samples<'_>) -> Option<Finding> {
+fn congested(samples: &Samples) -> Option<Finding> {
     let count = samples.value("sinew_peers_congested").filter(|count| *count > 0.0)?;
     let detail =
         format!("messages wait for slow links to {count} nodes: the node's log names the nodes and the topics");
@@ -329,7 +330,7 @@ fn congested(samples: &Samples<'_>) -> Option<Finding> {
 }
 
 /// The node is ready during its catch-up, because it would otherwise serve nobody behind a slow link.
-fn catching_up(samples: &Samples<'_>) -> Option<Finding> {
+fn catching_up(samples: &Samples) -> Option<Finding> {
     let is_behind = samples.value("sinew_retained_catching_up")? > 0.0;
     let detail = "the node is still catching up on the retained values, so some may be missing or out of date";
     is_behind.then(|| Finding::new("retained", State::Warning, detail))
@@ -346,6 +347,7 @@ mod tests {
 
     use super::*;
     use crate::cli::{Cli, Command};
+    use crate::commands::admin::answer;
 
     fn check(flags: &str) -> Check {
         let line = format!("sinew check {flags}");
@@ -357,21 +359,27 @@ mod tests {
 
     #[test]
     fn readiness_is_what_the_node_says() {
-        let red = json!({ "ok": false, "failing": [{ "check": "overlay", "reason": "alone" }] });
+        let red = answer(json!({ "ok": false, "failing": [{ "check": "overlay", "reason": "alone" }] }));
         assert_eq!(ready(503, &red).detail, "not ready: overlay: alone");
-        let states = [ready(200, &json!({ "ok": true })), ready(503, &red), ready(404, &json!({})), ready(200, &red)];
+        let states = [
+            ready(200, &answer(json!({ "ok": true }))),
+            ready(503, &red),
+            ready(404, &answer(json!({}))),
+            ready(200, &red),
+        ];
         assert_eq!(states.map(|finding| finding.state), [State::Ok, State::Critical, State::Unknown, State::Unknown]);
-        assert_eq!(ready(200, &json!({ "ok": true, "alone": true })).state, State::Warning);
+        assert_eq!(ready(503, &answer(json!({ "error": "too many requests" }))).state, State::Unknown);
+        assert_eq!(ready(200, &answer(json!({ "ok": true, "alone": true }))).state, State::Warning);
     }
 
     #[test]
     fn the_store_is_critical_without_a_majority_and_warns_of_a_missing_replica() {
         let state = |fact| store::state(&fact).map(|finding| finding.state);
-        assert_eq!(state(Value::Null), None);
-        assert_eq!(state(json!({ "writable": true, "replicas_behind": 0 })), Some(State::Ok));
-        assert_eq!(state(json!({ "writable": true, "replicas_behind": 1 })), Some(State::Warning));
-        assert_eq!(state(json!({ "writable": false, "replicas_behind": 2 })), Some(State::Critical));
-        assert_eq!(state(json!({ "writable": true, "replicas_differing": 1 })), Some(State::Critical));
+        assert_eq!(state(answer(json!({}))), None);
+        assert_eq!(state(answer(json!({ "writable": true, "replicas_behind": 0 }))), Some(State::Ok));
+        assert_eq!(state(answer(json!({ "writable": true, "replicas_behind": 1 }))), Some(State::Warning));
+        assert_eq!(state(answer(json!({ "writable": false, "replicas_behind": 2 }))), Some(State::Critical));
+        assert_eq!(state(answer(json!({ "writable": true, "replicas_differing": 1 }))), Some(State::Critical));
     }
 
     #[test]
@@ -444,9 +452,9 @@ mod tests {
 
     #[test]
     fn a_pool_near_its_maximum_is_seen() {
-        let state = |links| links_state(&json!({ "links": links, "max": 100 }));
+        let state = |links| links_state(&answer(json!({ "links": links, "max": 100 })));
         assert_eq!([state(80), state(81), state(96)], [State::Ok, State::Warning, State::Critical].map(Some));
-        assert_eq!(links_state(&Value::Null), None);
+        assert_eq!(links_state(&answer(json!({ "max": 100 }))), None);
     }
 
     #[test]
@@ -463,7 +471,7 @@ mod tests {
         assert_eq!([state("sinew_peers_congested 0"), state("")], [None, None]);
     }
 
-    fn links_state(pool: &Value) -> Option<State> {
+    fn links_state(pool: &Pool) -> Option<State> {
         links(&check(""), pool).map(|finding| finding.state)
     }
 
@@ -484,7 +492,8 @@ mod tests {
         assert_eq!(states(&page(5), &page(5)), [Some(State::Ok); 3]);
         assert_eq!(states("", ""), [None; 3], "a missing metric is no finding");
         let mut finding = Finding::new("away", State::Warning, "drops");
-        let members = json!([{ "state": "down", "name": "hall" }, { "state": "down", "node": "12Dabcdefgh" }, {}]);
+        let members: Vec<_> =
+            answer(json!([{ "state": "down", "name": "hall" }, { "state": "down", "node": "12Dabcdefgh" }, {}]));
         name_members(&mut finding, &members);
         assert_eq!(finding.detail, "drops (down: hall, abcdefgh)");
     }

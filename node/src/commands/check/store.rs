@@ -1,6 +1,6 @@
 //! The state of the realm's store, which every node knows.
 
-use serde_json::Value;
+use sinew_observe::api::Store;
 use sinew_wire::stream::DEAD_LETTERS;
 
 use super::report::{Figure, Finding, State};
@@ -10,20 +10,20 @@ use crate::commands::store_health::{copies, warnings};
 /// The most streams that a finding names.
 const NAMED: usize = 5;
 
-/// `None` in a realm without a store.
-pub(super) fn state(store: &Value) -> Option<Finding> {
+/// `None` if the node does not tell.
+pub(super) fn state(store: &Store) -> Option<Finding> {
     let mut problems = warnings(store);
-    if let Some(damage) = store["damage"].as_str() {
+    if let Some(damage) = &store.damage {
         problems.push(format!("{damage} (a repair needs a majority of other replicas)"));
     }
 
-    if !store["writable"].as_bool()? || store["replicas_differing"].as_u64() > Some(0) {
-        let problem = store["problem"].as_str().unwrap_or("the log has no leader");
+    if !store.writable? || store.replicas_differing > Some(0) {
+        let problem = store.problem.as_deref().unwrap_or("the log has no leader");
         problems.insert(0, problem.trim_end_matches("; see `sinew store`").to_owned());
         return Some(Finding::new("store", State::Critical, format!("{}: see `sinew store`", problems.join("; "))));
     }
 
-    let figures = vec![Figure::at_most("replicas_behind", store["replicas_behind"].as_f64()?, "", 0.0, None)];
+    let figures = vec![Figure::at_most("replicas_behind", store.replicas_behind? as f64, "", 0.0, None)];
     let finding = if problems.is_empty() {
         Finding::new("store", State::Ok, copies(store))
     } else {
@@ -33,14 +33,14 @@ pub(super) fn state(store: &Value) -> Option<Finding> {
 }
 
 /// It is no warning, because the operator has asked for it.
-pub(super) fn retired(store: &Value) -> Option<Finding> {
+pub(super) fn retired(store: &Store) -> Option<Finding> {
     let text = "this node is retired, and takes no replica until `sinew store add` names it";
-    (store["retired"] == true).then(|| Finding::new("retired", State::Ok, text))
+    store.retired.then(|| Finding::new("retired", State::Ok, text))
 }
 
 /// The stores that the node had before it joined its realm.
-pub(super) fn set_aside(directories: &Value) -> Option<Finding> {
-    let directory = directories.get(0)?.as_str()?;
+pub(super) fn set_aside(directories: &[String]) -> Option<Finding> {
+    let directory = directories.first()?;
     let is_plain = directory.chars().all(|c| c.is_alphanumeric() || "/._-".contains(c));
     let argument = if is_plain { directory.to_owned() } else { format!("'{}'", directory.replace('\'', r"'\''")) };
 
@@ -52,10 +52,10 @@ pub(super) fn set_aside(directories: &Value) -> Option<Finding> {
 }
 
 /// A node without a replica knows only their number.
-pub(super) fn full_streams(store: &Value, samples: &Samples<'_>) -> Option<Finding> {
+pub(super) fn full_streams(store: Option<&Store>, samples: &Samples) -> Option<Finding> {
     let rows: Vec<_> = samples.rows("sinew_stream_full", "stream").collect();
     let names: Vec<_> = rows.iter().filter(|(_, full)| *full > 0.0).map(|(name, _)| *name).collect();
-    let count = if rows.is_empty() { store["full_streams"].as_u64()? as usize } else { names.len() };
+    let count = if rows.is_empty() { store?.full_streams? as usize } else { names.len() };
 
     let subject = match (count, names.len()) {
         (0, _) => return None,
@@ -68,14 +68,14 @@ pub(super) fn full_streams(store: &Value, samples: &Samples<'_>) -> Option<Findi
 }
 
 /// They stay until somebody drops them, but are no fault of this node. Only a node with a replica knows them.
-pub(super) fn dead_letters(samples: &Samples<'_>) -> Option<Finding> {
+pub(super) fn dead_letters(samples: &Samples) -> Option<Finding> {
     let (_, count) = samples.rows("sinew_stream_messages", "stream").find(|(name, _)| *name == DEAD_LETTERS)?;
     let letters = if count > 1.0 { "dead letters" } else { "dead letter" };
     (count > 0.0).then(|| Finding::new("dead_letters", State::Ok, format!("{count} {letters}: see `sinew queue ls`")))
 }
 
 /// Mirrors and streams with sources that copy nothing. Only a node with a replica knows them.
-pub(super) fn stalled_sources(samples: &Samples<'_>) -> Option<Finding> {
+pub(super) fn stalled_sources(samples: &Samples) -> Option<Finding> {
     let mut stalled = samples.rows("sinew_stream_source_stalled", "stream").filter(|(_, value)| *value > 0.0);
     let (first, _) = stalled.next()?;
 
@@ -87,7 +87,7 @@ pub(super) fn stalled_sources(samples: &Samples<'_>) -> Option<Finding> {
 }
 
 /// Schedules that add nothing, because their owner was revoked. Only a node with a replica knows them.
-pub(super) fn paused_schedules(samples: &Samples<'_>) -> Option<Finding> {
+pub(super) fn paused_schedules(samples: &Samples) -> Option<Finding> {
     let rows = samples.rows("sinew_stream_schedules_paused", "stream").filter(|(_, count)| *count > 0.0);
     let (streams, counts): (Vec<_>, Vec<_>) = rows.unzip();
 

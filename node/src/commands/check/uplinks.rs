@@ -4,14 +4,14 @@ use super::report::{Finding, State};
 use super::samples::Samples;
 
 /// The node's own uplink. An absent leaf is no fault of its hub.
-pub(super) fn offline(samples: &Samples<'_>) -> Option<Finding> {
+pub(super) fn offline(samples: &Samples) -> Option<Finding> {
     let mut rows = samples.rows("sinew_uplinks", "to").zip(samples.rows("sinew_uplinks", "state"));
     let is_offline = rows.any(|((to, count), (state, _))| to == "hub" && state == "offline" && count > 0.0);
     is_offline.then(|| Finding::new("uplink", State::Warning, "the uplink is offline: see `sinew uplinks`"))
 }
 
 /// Copies of streams that fail, in a leaf or in its hub.
-pub(super) fn stalled(samples: &Samples<'_>) -> Option<Finding> {
+pub(super) fn stalled(samples: &Samples) -> Option<Finding> {
     let detail = match flagged(samples, "sinew_copy_stalled")? {
         (first, 0) => format!("the copy of {first} is stalled: see `sinew uplinks`"),
         (first, others) => format!("the copies of {first} and {others} more are stalled: see `sinew uplinks`"),
@@ -20,7 +20,7 @@ pub(super) fn stalled(samples: &Samples<'_>) -> Option<Finding> {
 }
 
 /// Copies that have found a loss in the last hour.
-pub(super) fn lossy(samples: &Samples<'_>) -> Option<Finding> {
+pub(super) fn lossy(samples: &Samples) -> Option<Finding> {
     let copies = match flagged(samples, "sinew_copy_lossy")? {
         (first, 0) => format!("the copy of {first} has"),
         (first, others) => format!("the copies of {first} and {others} more have"),
@@ -29,14 +29,14 @@ pub(super) fn lossy(samples: &Samples<'_>) -> Option<Finding> {
 }
 
 /// Retained values that only their receiver still has.
-pub(super) fn lost_retained(samples: &Samples<'_>) -> Option<Finding> {
+pub(super) fn lost_retained(samples: &Samples) -> Option<Finding> {
     let links = samples.value("sinew_uplinks_with_lost_retained")?;
     let detail = "one end of an uplink has lost retained values: see `sinew uplinks`";
     (links > 0.0).then(|| Finding::new("lost_retained", State::Warning, detail))
 }
 
 /// The first copy for which a metric is not 0, and the number of others.
-fn flagged(samples: &Samples<'_>, metric: &'static str) -> Option<(String, usize)> {
+fn flagged(samples: &Samples, metric: &'static str) -> Option<(String, usize)> {
     let rows = samples.rows(metric, "stream").zip(samples.rows(metric, "name"));
     let mut streams = rows.filter(|((_, value), _)| *value > 0.0);
     let first = streams.next().map(|((stream, _), (link, _))| format!("{stream} (link {link})"))?;

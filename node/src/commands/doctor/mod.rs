@@ -16,13 +16,12 @@ use std::time::Duration;
 
 use clap::ArgMatches;
 use futures::future::join_all;
-use serde_json::Value;
 use sinew_client::defaults::contexts::Token;
 use sinew_link::LinkConfig;
 use sinew_node::{Address, ListenAddress, Settings};
+use sinew_observe::api::{self, Peer, Report};
 use tokio::net::UnixStream;
 
-use self::peer::texts;
 use self::probe::{from_here, of_multiaddress, probe};
 use self::report::{Line, Verdict};
 use super::admin::embedded::Embedded;
@@ -91,21 +90,21 @@ async fn examine(doctor: &Doctor, config: &Settings, common: &Common) -> Vec<Lin
         }
     };
     let mut clients: Vec<Address> = match &node {
-        Some(node) => texts(&node.status["client"]).filter_map(|text| text.parse().ok()).collect(),
+        Some(node) => node.status.client.iter().filter_map(|text| text.parse().ok()).collect(),
         None if named => common.servers(),
         None => config.listeners(),
     };
     // Only the program that embeds the node can reach such a listener.
     let is_embedded = clients.extract_if(.., |address| matches!(address, Address::Memory(_))).count() > 0;
     let mesh = match &node {
-        Some(node) => texts(&node.status["mesh"]["addresses"]).map(str::to_owned).collect(),
+        Some(node) => node.mesh.addresses.clone(),
         None if named => Vec::new(),
         None => config.mesh.listeners(),
     };
     lines.extend(join_all(clients.iter().map(|address| listener("listener", address, limit))).await);
     if !named {
         let protocols = match &node {
-            Some(node) => texts(&node.status["protocols"]).filter_map(|text| text.parse().ok()).collect(),
+            Some(node) => node.status.protocols.iter().filter_map(|text| text.parse().ok()).collect(),
             None => config.protocol_listeners.clone(),
         };
         lines.extend(join_all(protocols.iter().map(|address| protocol_listener(address, limit))).await);
@@ -113,17 +112,17 @@ async fn examine(doctor: &Doctor, config: &Settings, common: &Common) -> Vec<Lin
     let mesh: Vec<_> = mesh.iter().filter_map(|text| of_multiaddress(text)).collect();
     lines.extend(join_all(mesh.iter().map(|address| mesh_listener(address, !named && node.is_some(), limit))).await);
     if let Some(node) = &node {
-        let own = &node.status["mesh"];
+        let own = &node.mesh;
         lines.extend(ports::line(
             &clients,
             &mesh,
             is_embedded,
-            own["nat"] == "private" && own["peers"].as_u64() > Some(0),
+            own.nat.as_deref() == Some("private") && own.peers > Some(0),
         ));
         lines.extend(join_all(node.peers.iter().take(MAX_PEERS).map(|row| peer::line_of(row, own, limit))).await);
         lines.extend(realm::nat(own));
     }
-    lines.extend(realm::discovery(config, node.as_ref().map(|node| &node.status["mesh"])));
+    lines.extend(realm::discovery(config, node.as_ref().map(|node| &node.mesh)));
     lines.push(host::udp_buffers(LinkConfig::default().socket_buffer));
     let needed = host::files_needed(config.limits.max_clients, config.mesh.pool_max);
     clients.extend(admin_socket);
@@ -141,35 +140,40 @@ async fn embedded(doctor: &Doctor, config: &Settings, common: &Common) -> Option
 
 /// The responses of the node's admin server.
 struct Node {
-    status: Value,
-    peers: Vec<Value>,
+    status: api::Node,
+    mesh: api::Mesh,
+    peers: Vec<Peer>,
 }
 
 /// Queries the admin server and adds a line about the node's readiness.
 async fn ask(admin: &Admin, limit: Duration, lines: &mut Vec<Line>) -> Option<Node> {
     let here = &admin.address;
     let asked = async {
-        let ready = admin::get(admin, "/readyz", limit).await?;
-        let status = admin::view(admin, "/api/v1/node", limit).await?;
+        let ready = admin::get::<Report>(admin, "/readyz", limit).await?;
+        let mut status = admin::node(admin, limit).await?;
+        // A node without a mesh has no peers.
+        let mesh = status.mesh.take().unwrap_or_else(|| api::Mesh { peers: Some(0), ..api::Mesh::default() });
         let peers = admin::view(admin, "/api/v1/peers", limit).await?;
-        anyhow::Ok((ready, Node { status, peers: peers.as_array().cloned().unwrap_or_default() }))
+        anyhow::Ok((ready, Node { status, mesh, peers }))
     };
     match asked.await {
         Ok(((200, report), node)) => {
-            lines
-                .push(Line::passed("node", format!("{here} says that it is ready (node {})", node_name(&node.status))));
-            lines.extend(realm::invite(&report));
-            lines.extend(store::line(&report));
+            lines.push(Line::passed(
+                "node",
+                format!("{here} says that it is ready (node {})", node_name(&node.status.id)),
+            ));
+            lines.extend(realm::invite(&report.facts));
+            lines.extend(store::line(&report.facts));
             Some(node)
         }
         Ok(((_, report), node)) => {
             let failing = healthcheck::failing(&report);
             lines.push(Line::failed(
                 "node",
-                format!("{here} is not ready: {failing} (node {})", node_name(&node.status)),
+                format!("{here} is not ready: {failing} (node {})", node_name(&node.status.id)),
                 "the lines below say more; /readyz says since when, and the log why",
             ));
-            lines.extend(realm::invite(&report));
+            lines.extend(realm::invite(&report.facts));
             Some(node)
         }
         Err(error) => {

@@ -9,6 +9,7 @@ use futures::future::join_all;
 use hashbrown::HashSet;
 use serde_json::{Map, Value, json};
 use sinew_access::Permit;
+use sinew_observe::api::Load;
 use sinew_services::calls::{UnaryCaller, UnaryReply};
 use sinew_wire::call::Status;
 use sinew_wire::find::{FoundRow, check_question};
@@ -18,7 +19,7 @@ use sinew_wire::{LookupOutcome, PeerId, ServiceInstance, ServiceSummaryRow};
 use super::asked::Asked;
 use super::error::{HttpError, ok};
 use crate::context::Context;
-use crate::survey::question::{Calls, Load, Question};
+use crate::survey::question::{Calls, Question};
 use crate::survey::{Member, Survey};
 
 /// The most instances of one name that a listing of announcements shows.

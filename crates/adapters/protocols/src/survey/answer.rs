@@ -10,12 +10,13 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use sinew_access::report::DeniedRow;
 use sinew_admission::denials::Line;
+use sinew_observe::api::Load;
 use sinew_peers::{ClientInfo, Gateway};
 use sinew_pubsub::Recording;
 use sinew_services::calls::{BreakerState, InstanceView, ProcedureLoad};
 use sinew_wire::view::ViewSource;
 
-use super::question::{Calls, Changes, Last, Load, Mark, Question, Rows, Sent};
+use super::question::{Calls, Changes, Last, Mark, Question, Rows, Sent};
 use crate::shown;
 
 /// A recording costs every publish a copy, so it ends this long after the last question about topics.

@@ -14,6 +14,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
+use sinew_observe::api::{Load, Loads};
 use sinew_observe::{Readings, Route};
 use sinew_peers::Gateway;
 use sinew_wire::PeerId;
@@ -22,7 +23,7 @@ use tokio::runtime::Handle;
 use self::answer::Answerer;
 use self::links::Links;
 pub(crate) use self::links::Member;
-use self::question::{Load, Question};
+use self::question::Question;
 use self::topics::Topics;
 
 /// How often the node frees what nobody has asked for in a while.
@@ -81,7 +82,7 @@ impl Survey {
 
     async fn load(&self) -> Value {
         let (sums, missing) = self.loads().await;
-        json!({ "procedures": sums, "missing": missing })
+        json!(Loads { procedures: Some(sums), missing: Some(missing) })
     }
 
     /// The load of each procedure, summed over the realm, and the names of the nodes that the sums lack.

@@ -18,7 +18,7 @@ pub(crate) enum Question {
     Denials { limit: usize },
     /// Answered by [`Calls`].
     Calls { service: String },
-    /// Answered by the [`Load`] of each procedure, by name.
+    /// Answered by the [`sinew_observe::api::Load`] of each procedure, by name.
     Load,
     /// Answered by the names of the procedures that have a provider on the node.
     Procedures,
@@ -77,13 +77,4 @@ pub(crate) struct Sent {
     pub(crate) latency_us: Option<u64>,
     /// The node's circuit breaker keeps calls from it.
     pub(crate) is_avoided: bool,
-}
-
-/// See [`sinew_services::calls::ProcedureLoad`].
-#[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Load {
-    pub(crate) running: u64,
-    pub(crate) free: u64,
-    pub(crate) waiting: u64,
-    pub(crate) no_provider: u64,
 }

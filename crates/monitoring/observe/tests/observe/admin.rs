@@ -57,7 +57,7 @@ fn parse(body: &str) -> Value {
 #[tokio::test]
 async fn health_turns_red_and_green() {
     let health = Health::new();
-    health.state_fact("open", true);
+    health.state_facts(|facts| facts.open = Some(true));
     let admin = start(Registry::default(), health.clone(), AdminConfig::default()).await;
     let check = health.check("listeners", Scope::Ready);
 

@@ -24,45 +24,47 @@ const ALARM_MS: u64 = 3_600_000;
 /// A record from further in the future comes from a wrong clock, and must not hide later ones.
 const MAX_SKEW_MS: u64 = 60_000;
 
-/// One link, as the admin server shows it.
+/// One link, as the admin server shows it. The command reads each count as `Option<u64>`, because a node may lack it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct LinkRow {
-    pub(crate) to: String,
-    pub(crate) name: String,
-    pub(crate) key: String,
+#[serde(default, bound(deserialize = "Count: Default + Deserialize<'de>"))]
+#[allow(missing_docs)]
+pub struct LinkRow<Count = u64> {
+    pub to: String,
+    pub name: String,
+    pub key: String,
     /// The node of this realm that has the link, or had it last.
-    node: String,
-    pub(crate) state: String,
-    state_seconds: u64,
+    pub node: String,
+    pub state: String,
+    pub state_seconds: Count,
     /// When it last gave a sign of life, in milliseconds since 1970.
-    last_seen_ms: Option<u64>,
-    last_seen_seconds: Option<u64>,
-    remote: String,
-    rtt_us: Option<u64>,
-    pub(crate) backlog: u64,
-    backlog_bytes: u64,
-    sent: u64,
-    received: u64,
-    missed: u64,
-    pub(crate) problem: Option<String>,
+    pub last_seen_ms: Option<u64>,
+    pub last_seen_seconds: Option<u64>,
+    pub remote: String,
+    pub rtt_us: Option<u64>,
+    pub backlog: Count,
+    pub backlog_bytes: Count,
+    pub sent: Count,
+    pub received: Count,
+    pub missed: Count,
+    pub problem: Option<String>,
     /// Whether one end has lost retained values that the other keeps.
-    pub(crate) has_lost_retained: bool,
-    pub(crate) copies: Vec<CopyRow>,
+    pub has_lost_retained: bool,
+    pub copies: Vec<CopyRow<Count>>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub(crate) struct CopyRow {
-    pub(crate) stream: String,
-    direction: String,
-    pub(crate) backlog: u64,
-    pub(crate) missed: u64,
+#[serde(default, bound(deserialize = "Count: Default + Deserialize<'de>"))]
+#[allow(missing_docs)]
+pub struct CopyRow<Count = u64> {
+    pub stream: String,
+    pub direction: String,
+    pub backlog: Count,
+    pub missed: Count,
     /// Whether `missed` has grown in the last hour.
-    pub(crate) is_lossy: bool,
+    pub is_lossy: bool,
     /// In a leaf: whether it has yet to catch up with the hub.
-    pub(crate) is_behind: bool,
-    pub(crate) problem: Option<String>,
+    pub is_behind: bool,
+    pub problem: Option<String>,
 }
 
 impl LinkRow {

@@ -8,6 +8,5 @@ mod file;
 mod nodes;
 mod presence;
 
-pub(crate) use book::CopyRow;
-pub use book::LinkRow;
+pub use book::{CopyRow, LinkRow};
 pub(crate) use nodes::{Roster, RosterParts};

@@ -12,7 +12,6 @@ use crate::health::{StoreHealth, own_disk};
 use crate::hold::Reason;
 use crate::host;
 use crate::machine::Application;
-use crate::majority_site::MajoritySite;
 use crate::network::Tag;
 use crate::notice::{Counts, Notice};
 use crate::outage::{Departures, Outage};
@@ -64,9 +63,9 @@ pub(crate) async fn run(shared: Arc<Shared>, application: Arc<dyn Application>, 
         was_reported |= state.is_some();
         if was_reported {
             if has_news {
-                majority_site = MajoritySite::of(&shared);
+                majority_site = crate::majority_site::find(&shared);
             }
-            health.state_fact("store", state.map(|state| state.fact(majority_site.as_ref())));
+            health.state_facts(|facts| facts.store = Some(state.map(|state| state.fact(majority_site.clone()))));
         }
 
         sleep(PAUSE).await;

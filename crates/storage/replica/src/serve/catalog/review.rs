@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::OptionFuture;
-use serde_json::json;
 use sinew_connection::clock;
 use sinew_observe::Health;
+use sinew_observe::api::StoredTopics;
 use tokio::time::sleep;
 
 use super::contents::{Contents, Knowledge};
@@ -186,7 +186,8 @@ impl Review {
         let has_streams = self.knowledge().has_streams();
         let needs_expected = has_streams && log.config().expected.is_none() && !self.joins() && log.is_elsewhere();
         if has_streams || cause != self.reported {
-            self.health.state_fact("stored_topics", json!({ "unknown": cause, "needs_expected": needs_expected }));
+            let topics = StoredTopics { unknown: cause.clone(), needs_expected };
+            self.health.state_facts(|facts| facts.stored_topics = Some(topics));
         }
         self.reported = cause;
     }
