@@ -230,9 +230,15 @@ async fn a_realm_on_one_port(protocol: &str, to_server: &str, between_homes: &st
     hosts[2].path_becomes(&hosts[3], &[between_homes]).await?;
     hosts[2].calls(&hosts[3]).await?;
 
-    let said = hosts[1].user.run("sinew doctor --timeout 1s").await?.stdout;
-    ensure!(said.contains("must reach port 4400 of") && said.contains("public: others can dial"), "{said}");
-    Ok(())
+    // The test of its address may still be running.
+    let begun = Instant::now();
+    loop {
+        let said = hosts[1].user.run("sinew doctor --timeout 1s").await?.stdout;
+        if said.contains("must reach port 4400 of") && said.contains("public: others can dial") {
+            return Ok(());
+        }
+        ensure!(begun.elapsed() < PATIENCE, "{said}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

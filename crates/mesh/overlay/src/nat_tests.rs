@@ -3,7 +3,7 @@
 use std::collections::{HashSet, VecDeque};
 use std::net::SocketAddr;
 use std::task::{Context, Poll};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use libp2p::autonat::v2::client;
 use libp2p::core::Endpoint;
@@ -25,7 +25,16 @@ const CANDIDATES: usize = 256;
 /// or far link. The client would repeat it for ever.
 const TESTS_PER_CANDIDATE: usize = 3;
 
-type Test = THandlerInEvent<client::Behaviour>;
+/// A NAT drops a dial, which then takes seconds to fail. A test that fails sooner may show a fault of the tester.
+const TOO_SOON: Duration = Duration::from_secs(2);
+
+struct Test {
+    request: THandlerInEvent<client::Behaviour>,
+    /// The connection that the client has chosen for it.
+    chosen: ConnectionId,
+    /// The tester at which it has failed too soon.
+    failed_at: Option<PeerId>,
+}
 
 /// What the client's handler on a dialled connection reports. libp2p does not export its name.
 type Report = <THandlerOutEvent<client::Behaviour> as HasLeft>::Left;
@@ -43,19 +52,20 @@ struct Tester {
     connection: ConnectionId,
     peer: PeerId,
     /// Only one at a time, because an outcome does not show which test it belongs to.
-    running: Option<Test>,
+    running: Option<(Test, Instant)>,
 }
 
 /// Filters the observed addresses that reach the client, and repeats a test whose connection has closed. The client
-/// would wait for its outcome for ever.
+/// would wait for its outcome for ever. It also never repeats a test that has failed, so one that fails too soon is
+/// repeated once here.
 ///
 /// The client never forgets a candidate, so it gets at most [`CANDIDATES`], and no loopback addresses or detours. Confirmations of
 /// our own listen addresses are dropped, because each would trigger a needless update to all peers.
 pub(crate) struct NatTests {
     inner: client::Behaviour,
     testers: Vec<Tester>,
-    /// At most one test for each candidate, with the connection that the client has chosen for it.
-    waiting: VecDeque<(ConnectionId, Test)>,
+    /// At most one test for each candidate.
+    waiting: VecDeque<Test>,
     forwarded: HashSet<Multiaddr>,
     listening: HashSet<Multiaddr>,
     shared_ports: Vec<(Transport, u16)>,
@@ -79,8 +89,8 @@ impl NatTests {
         }
     }
 
-    fn next_test(&mut self) -> Option<ToSwarm<client::Event, Test>> {
-        let (chosen, _) = self.waiting.front()?;
+    fn next_test(&mut self) -> Option<ToSwarm<client::Event, THandlerInEvent<Self>>> {
+        let Test { chosen, failed_at, .. } = self.waiting.front()?;
         if !self.may_test() {
             // The client takes a dropped test for one that still runs, and does not start another.
             self.waiting.clear();
@@ -88,15 +98,12 @@ impl NatTests {
         }
 
         let free = self.testers.iter_mut().filter(|tester| tester.running.is_none());
-        let tester = free.max_by_key(|tester| tester.connection == *chosen)?;
-        let (_, test) = self.waiting.pop_front()?;
+        let tester = free.max_by_key(|tester| (Some(tester.peer) != *failed_at, tester.connection == *chosen))?;
+        let test = self.waiting.pop_front()?;
+        let event = test.request.clone();
         self.tests_left -= 1;
-        tester.running = Some(test.clone());
-        Some(ToSwarm::NotifyHandler {
-            peer_id: tester.peer,
-            handler: NotifyHandler::One(tester.connection),
-            event: test,
-        })
+        tester.running = Some((test, Instant::now()));
+        Some(ToSwarm::NotifyHandler { peer_id: tester.peer, handler: NotifyHandler::One(tester.connection), event })
     }
 
     /// A firewall may let in only the port that the overlay shares with the clients. So that port is tested in place of
@@ -174,7 +181,7 @@ impl NetworkBehaviour for NatTests {
             }
             FromSwarm::ConnectionClosed(closed) => {
                 let lost = self.testers.extract_if(.., |tester| tester.connection == closed.connection_id);
-                self.waiting.extend(lost.filter_map(|tester| Some((tester.connection, tester.running?))));
+                self.waiting.extend(lost.filter_map(|tester| Some(tester.running?.0)));
             }
             _ => {}
         }
@@ -186,7 +193,16 @@ impl NetworkBehaviour for NatTests {
             (Either::Left(Report::PeerHasServerSupport), None) => {
                 self.testers.push(Tester { connection, peer, running: None });
             }
-            (Either::Left(Report::TestOutcome { .. }), Some(tester)) => tester.running = None,
+            (Either::Left(Report::TestOutcome { outcome, .. }), Some(tester)) => {
+                if let Some((test, begun)) = tester.running.take()
+                    && outcome.is_err()
+                    && begun.elapsed() < TOO_SOON
+                    && test.failed_at.is_none()
+                    && self.may_test()
+                {
+                    return self.waiting.push_back(Test { failed_at: Some(peer), ..test });
+                }
+            }
             _ => {}
         }
         self.inner.on_connection_handler_event(peer, connection, event);
@@ -198,7 +214,7 @@ impl NetworkBehaviour for NatTests {
                 Poll::Ready(ToSwarm::ExternalAddrConfirmed(confirmed))
                     if self.listening.contains(&address::split_peer(confirmed.clone()).0) => {}
                 Poll::Ready(ToSwarm::NotifyHandler { handler: NotifyHandler::One(chosen), event, .. }) => {
-                    self.waiting.push_back((chosen, event));
+                    self.waiting.push_back(Test { request: event, chosen, failed_at: None });
                 }
                 Poll::Pending => return self.next_test().map_or(Poll::Pending, Poll::Ready),
                 other => return other,

@@ -82,11 +82,11 @@ impl Reachability {
         if reached && seen != Some(ip) {
             return;
         }
-        let (into, from) =
-            if reached { (&mut self.reached, &mut self.missed) } else { (&mut self.missed, &mut self.reached) };
-        from.remove(&ip);
-        if into.len() < TESTED {
-            into.insert(ip);
+
+        // One open port is enough, whichever is tested first. No address is tested twice.
+        let outcomes = if reached { &mut self.reached } else { &mut self.missed };
+        if outcomes.len() < TESTED {
+            outcomes.insert(ip);
         }
     }
 
@@ -200,6 +200,7 @@ mod tests {
             Nat::Public,
             "one port is enough"
         );
+        assert_eq!(verdict(&[(OUTER, OUTER, true), (OUTER, OUTER, false)], &[OUTER]), Nat::Public);
     }
 
     #[test]
