@@ -3,7 +3,7 @@
 //! The publishers cannot always tell them: a publisher may have come and gone meanwhile, and the ages that the nodes
 //! compare are wrong after a suspend.
 //!
-//! Being declared down is not enough. A node that was cut off has declared healthy members down, and tells them so when
+//! Being declared down is not enough. A node that was cut off has declared healthy members down, which they learn when
 //! it returns. It reports its own lost messages to them, and [`DEPARTURES`] shows whether another node may have lost some.
 
 use std::time::{Duration, Instant};
@@ -25,8 +25,8 @@ pub struct Absence {
     started: Instant,
     /// By how much [`running_time`] was ahead of the time since `started`, at the last suspend or at the start.
     lead: Duration,
-    /// The membership's count of the times that the others have declared this node down.
-    life: u32,
+    /// The membership's count of the signs that the others have declared this node down.
+    verdicts: u32,
     /// Set after a suspend that was so long that the others have forgotten this node, and will not say so.
     is_forgotten: bool,
     /// When the last message of a member arrived.
@@ -42,7 +42,7 @@ impl Default for Absence {
         Self {
             started,
             lead: running_time(),
-            life: 0,
+            verdicts: 0,
             is_forgotten: false,
             heard: started,
             cut_off: None,
@@ -94,8 +94,8 @@ impl Absence {
     }
 
     /// Whether the others have declared this node down since the last call, after it had really lost contact.
-    pub fn was_declared_down(&mut self, life: u32, longest_silence: Duration, now: Instant) -> bool {
-        let has_verdict = std::mem::replace(&mut self.life, life) < life;
+    pub fn was_declared_down(&mut self, verdicts: u32, longest_silence: Duration, now: Instant) -> bool {
+        let has_verdict = std::mem::replace(&mut self.verdicts, verdicts) < verdicts;
 
         // The answer to a comparison can bring the verdict before any message has ended the silence.
         let is_silent = self.heard + longest_silence <= now;

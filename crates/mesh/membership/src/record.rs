@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use sinew_wire::{PeerId, check_realm, codec};
 
 use crate::state::Change;
-use crate::wire::{Blob, RECORDS_ROOM};
+use crate::wire::{Blob, RECORDS_ROOM, Stamp};
 use crate::{Refused, Signer, Verifier};
 
 /// Largest record, in bytes.
@@ -106,6 +106,12 @@ impl Record {
     /// Orders the records of one node: higher is newer.
     pub(crate) const fn stamp(&self) -> (u64, u64) {
         (self.info.epoch, self.seq)
+    }
+}
+
+impl Stamp {
+    pub(crate) const fn of(record: &Record) -> Self {
+        Self { peer: record.peer(), epoch: record.info.epoch, seq: record.seq, left: record.left }
     }
 }
 

@@ -121,7 +121,7 @@ pub(crate) struct Holds {
     pub(crate) version: u64,
 }
 
-/// A step of a settle in a large realm, or the mark of a broadcast in a small realm.
+/// A step of a settle or of the gossip in a large realm, or the mark of a broadcast in a small realm.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Note {
     /// `origin` asks all members to confirm that they hold this state of it.
@@ -130,6 +130,19 @@ pub(crate) enum Note {
     Receipts { origin: PeerId, round: u64, state: Holds, members: Vec<u64> },
     /// The sender has sent its record to all its members. `members` is the hash of them and itself.
     Broadcast { members: u64, wants_confirmation: bool },
+    /// Only for members with the feature `RELEASE_0_2_0`.
+    Tree(TreeNote),
+}
+
+/// Tells a neighbour which records to pass on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum TreeNote {
+    /// The sender has this record.
+    Has(Stamp),
+    /// The sender gets the records of this node from another neighbour.
+    Declines(PeerId),
+    /// The sender wants every record of `origin` after this one.
+    Wants { origin: PeerId, epoch: u64, seq: u64 },
 }
 
 impl Note {
@@ -138,7 +151,7 @@ impl Note {
     /// An upper bound of its encoded size.
     pub(crate) fn size(&self) -> usize {
         match self {
-            Self::Request { .. } | Self::Broadcast { .. } => 96,
+            Self::Request { .. } | Self::Broadcast { .. } | Self::Tree(_) => 96,
             Self::Receipts { members, .. } => 96 + 9 * members.len(),
         }
     }
@@ -153,7 +166,7 @@ pub(crate) struct StateCopy {
 }
 
 /// The version of a member's latest record.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Stamp {
     pub(crate) peer: PeerId,
     pub(crate) epoch: u64,

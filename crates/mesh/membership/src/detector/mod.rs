@@ -1,8 +1,10 @@
 //! The failure detector: SWIM, with Lifeguard's regard for the node's own health.
 //!
 //! A node probes its neighbours on the `rings`, and in a small realm also the other members. `schedule` says when,
-//! `probes` finds silent members, and `verdicts` spreads, refutes and ends the suspicions.
+//! `probes` finds silent members, and `verdicts` spreads, refutes and ends the suspicions. `absence` takes back the
+//! verdicts of a node that was cut off.
 
+mod absence;
 mod contacts;
 mod lag;
 mod probes;
@@ -22,6 +24,7 @@ use sinew_wire::round_trip::patience;
 use self::contacts::Contacts;
 use self::lag::Lag;
 use self::rings::Rings;
+pub(crate) use self::state::Verdict;
 use self::state::{MISSES, OpenProbe, Rumour, Suspicion, Watched};
 use crate::MembershipConfig;
 use crate::packet::{Header, Message, Packet, State, SwimId, Update};
@@ -115,8 +118,9 @@ impl Detector {
         // A slow node takes many for silent, and more handshakes would slow it further.
         let is_prompt = self.slowness() <= 2;
         self.rings.neighbours(|peer| {
+            // The probes of a member whose bytes still arrive only wait in a queue.
             is_prompt
-                && self.suspicions.contains_key(peer)
+                && self.suspicions.get(peer).is_some_and(|one| self.contacts.last_heard(peer) <= Some(one.since))
                 && self.members.get(peer).is_some_and(|member| member.misses > MISSES)
         })
     }
@@ -173,9 +177,14 @@ impl Detector {
         self.members.remove(peer);
     }
 
-    /// Contacts a member that is marked down. If it is alive, it learns of the verdict and refutes it.
+    /// Contacts a member that is marked down. If it is alive, it refutes a firm verdict, and otherwise only answers.
     pub(crate) fn announce(&mut self, id: SwimId) {
-        self.send(id, Message::Announce);
+        if !self.doubts_verdict(&id.peer) {
+            return self.send(id, Message::Announce);
+        }
+
+        self.probe_number = self.probe_number.wrapping_add(1);
+        self.sends.push(self.compose(id, Message::Ping(self.probe_number), Vec::new()));
     }
 
     /// Changes this node's identity.
@@ -218,9 +227,16 @@ impl Detector {
         let Header { src, src_incarnation, dst, message } = packet.header;
         let is_verdict = matches!(message, Message::TurnUndead | Message::Announce);
         if is_verdict && dst == self.me && may_renew {
-            self.renew();
+            self.renew(now);
         }
 
+        if self.doubts_verdict(&src.peer) {
+            // The answer carries the new identity. Other packets get none, or two such nodes would never stop.
+            if is_verdict {
+                self.sends.push(self.compose(src, Message::Feed, Vec::new()));
+            }
+            return;
+        }
         if !self.members.get(&src.peer).is_some_and(|member| member.is_up) {
             return self.send(src, Message::TurnUndead);
         }
@@ -380,7 +396,10 @@ mod tests {
 
     #[test]
     fn a_node_that_hears_nothing_after_changing_its_identity_still_detects_failures() {
-        assert!(time_to_verdict(1, Duration::ZERO, Detector::renew) < Duration::from_secs(10));
+        assert!(
+            time_to_verdict(1, Duration::ZERO, |detector| detector.renew(detector.next_deadline()))
+                < Duration::from_secs(10)
+        );
     }
 
     #[test]

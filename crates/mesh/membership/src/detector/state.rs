@@ -7,12 +7,25 @@ use crate::packet::{State, SwimId, Update};
 /// Unanswered probes in a row that make a neighbour on a ring suspect. The first may have to wait for a handshake.
 pub(super) const MISSES: u32 = 3;
 
+/// How far this node trusts its verdict that a member has failed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    /// The member has to refute it with a new identity.
+    Firm,
+    /// This node is cut off. It tells only the members that it still has.
+    Local,
+    /// This node has returned since. It tells nobody, and takes the member back once it has its current record.
+    Void,
+}
+
 #[derive(Debug)]
 pub(super) struct Watched {
     pub(super) id: SwimId,
     /// Rises each time it refutes a suspicion.
     pub(super) incarnation: u16,
     pub(super) is_up: bool,
+    /// The verdict that it is down, and its time.
+    pub(super) failure: Option<(Verdict, Instant)>,
     /// When its last packet arrived.
     pub(super) spoke: Option<Instant>,
     /// Probes that it has missed since.
@@ -25,7 +38,7 @@ pub(super) struct Watched {
 
 impl Watched {
     pub(super) const fn new(id: SwimId) -> Self {
-        Self { id, incarnation: 0, is_up: true, spoke: None, misses: 0, probed: None, tolerated: MISSES }
+        Self { id, incarnation: 0, is_up: true, failure: None, spoke: None, misses: 0, probed: None, tolerated: MISSES }
     }
 
     pub(super) const fn update(&self, state: State) -> Update {

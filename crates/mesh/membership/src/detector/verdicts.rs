@@ -6,7 +6,7 @@ use sinew_wire::PeerId;
 use sinew_wire::round_trip::patience;
 
 use super::contacts::SLOW_ROUND_TRIP;
-use super::state::{Rumour, Suspicion};
+use super::state::{Rumour, Suspicion, Verdict};
 use super::{Detector, DetectorEvent};
 use crate::packet::{Message, State, SwimId, Update};
 
@@ -38,9 +38,13 @@ impl Detector {
 
     /// Handles a peer's claim that a member has failed.
     pub(crate) fn declared(&mut self, id: SwimId, now: Instant) {
-        if let Some(member) = self.members.get(&id.peer).filter(|member| member.id == id) {
-            self.apply(member.update(State::Down), now);
+        let Some(member) = self.members.get_mut(&id.peer).filter(|member| member.id == id) else { return };
+        if let Some((verdict @ Verdict::Void, _)) = &mut member.failure {
+            *verdict = Verdict::Firm;
         }
+
+        let update = member.update(State::Down);
+        self.apply(update, now);
     }
 
     /// Applies an update about another node, and spreads it if it is news.
@@ -100,12 +104,13 @@ impl Detector {
                 self.incarnation = self.incarnation.max(next);
                 self.spread(Update { id: self.me, incarnation: self.incarnation, state: State::Alive }, now);
             }
-            _ if may_renew => self.renew(),
+            _ if may_renew => self.renew(now),
             _ => {}
         }
     }
 
-    pub(super) fn renew(&mut self) {
+    pub(crate) fn renew(&mut self, now: Instant) {
+        self.note_return(now);
         if let Some(life) = self.me.life.checked_add(1) {
             self.rename(SwimId { life, ..self.me });
             self.events.push(DetectorEvent::Renewed(self.me));
@@ -117,17 +122,27 @@ impl Detector {
         let ends: Vec<_> = self.suspicions.iter().map(|(peer, one)| (*peer, self.end_of(peer, one))).collect();
         self.verdict_at = ends.iter().map(|(_, at)| *at).filter(|at| now < *at).min();
 
+        let is_cut_off = ends.iter().any(|(_, at)| *at <= now) && self.is_outnumbered(now);
+
         for (peer, _) in ends.into_iter().filter(|(_, at)| *at <= now) {
             let Some(suspicion) = self.suspicions.remove(&peer) else { continue };
             let Some(verdict) = self.members.get(&peer).map(|member| member.update(State::Down)) else { continue };
 
             if suspicion.is_own || suspicion.is_declared {
                 self.down(verdict.id);
+                self.members.entry(peer).and_modify(|member| member.failure = Some((Verdict::Firm, now)));
             }
             if suspicion.is_own {
                 self.spread(verdict, now);
+            }
+            if suspicion.is_own && !is_cut_off {
                 self.send(verdict.id, Message::TurnUndead);
             }
+        }
+
+        // The first members were lost before this node could tell that it is cut off.
+        if is_cut_off {
+            self.change_verdicts(Verdict::Firm, Verdict::Local);
         }
     }
 

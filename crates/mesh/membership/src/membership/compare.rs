@@ -14,10 +14,11 @@ use super::Membership;
 use super::pending::Purpose;
 use super::table::bucket;
 use crate::Refused;
+use crate::detector::Verdict;
 use crate::packet::SwimId;
-use crate::record::{Record, fill_response};
+use crate::record::fill_response;
 use crate::sample::sample;
-use crate::wire::{BUCKETS, Blob, Gone, Request, Response, Stamp};
+use crate::wire::{BUCKETS, Blob, Gone, Note, Request, Response, Stamp, TreeNote};
 
 /// Maximum comparisons per round. While gossip is spreading, almost every hash differs. But almost every member has any
 /// record that was lost, so a few comparisons are enough.
@@ -26,7 +27,7 @@ const MAX_COMPARED: usize = 3;
 /// Maximum records sent after one comparison.
 const MAX_PUSHED: usize = 256;
 
-/// A peer that lacks only this many records gets them without asking.
+/// A peer that lacks only this many records gets them without asking. Several neighbours would send it the same ones.
 const FEW: usize = 4;
 
 /// For this long after the member table changes, a node of a small realm sends extra messages to spread its hash.
@@ -34,10 +35,6 @@ const RECENT: Duration = Duration::from_secs(10);
 
 /// Rounds between two comparisons in a large realm whose table keeps changing.
 const ROUNDS_IN_FLUX: u32 = 4;
-
-fn stamp(record: &Record) -> Stamp {
-    Stamp { peer: record.peer(), epoch: record.info.epoch, seq: record.seq, left: record.left }
-}
 
 impl Membership {
     /// Whether a different hash is worth a comparison. In a large realm it mostly means that gossip is under way.
@@ -78,13 +75,14 @@ impl Membership {
         let members = self.table.up_len();
         let is_arriving = members == 0 || !self.has_compared;
 
-        // A returning node may still have the records of its members, and a thin link should not carry them again.
-        let spares_records = self.is_link_thin && self.has_compared && self.table.down_len() > 0;
+        // A returning node may still have the records of its members, and its link should not carry them again.
+        let spares_records = self.has_compared && self.table.down_len() > 0;
         let count = if is_arriving && !spares_records { 0 } else { members.next_power_of_two().min(BUCKETS) };
         let buckets = if count == 0 { Vec::new() } else { self.table.buckets(count) };
         self.differing.remove(&peer);
         let request = Request::Compare { record: Blob(self.own.record().signed.clone()), buckets };
-        self.ask(peer, &request, Purpose::Compare { buckets: count, is_arriving }, now);
+        let is_member = self.table.get_up(&peer).is_some();
+        self.ask(peer, &request, Purpose::Compare { buckets: count, is_arriving, is_member }, now);
     }
 
     /// Answers a peer's comparison request.
@@ -101,18 +99,25 @@ impl Membership {
         let (mut stamps, mut gone) = (Vec::new(), Vec::new());
         // Always include the requester's own record, so that it notices a previous incarnation with a higher epoch.
         let asking = self.table.get(&from).map(|member| &member.record);
-        stamps.extend(asking.map(|record| stamp(record)));
+        stamps.extend(asking.map(|record| Stamp::of(record)));
         if differs(&me.peer()) {
-            stamps.push(stamp(me));
+            stamps.push(Stamp::of(me));
         }
+
+        let is_member = self.table.get(&from).is_some_and(|member| member.is_up());
+        let may_tell = |peer| match self.detector.verdict(&peer) {
+            Some(Verdict::Void) => false,
+            Some(Verdict::Local) => is_member,
+            Some(Verdict::Firm) | None => true,
+        };
         for member in self.table.iter() {
             let record = &member.record;
             if record.peer() == from || !differs(&record.peer()) {
                 continue;
             }
             if member.is_up() || record.left {
-                stamps.push(stamp(record));
-            } else if !theirs.is_empty() {
+                stamps.push(Stamp::of(record));
+            } else if !theirs.is_empty() && may_tell(record.peer()) {
                 let SwimId { peer, epoch, life } = member.identity();
                 gone.push(Gone { peer, epoch, life });
             }
@@ -127,6 +132,12 @@ impl Membership {
     fn introduction(&self, to: PeerId) -> Vec<Blob> {
         let records = std::iter::once(self.own.record()).chain(self.table.iter_up().map(|member| &member.record));
         fill_response(records.filter(|record| record.peer() != to))
+    }
+
+    pub(super) fn take_verdicts(&mut self, gone: &[Gone], now: Instant) {
+        for gone in gone.iter().take(self.config.max_members.saturating_mul(2)) {
+            self.detector.declared(SwimId { peer: gone.peer, epoch: gone.epoch, life: gone.life }, now);
+        }
     }
 
     /// Handles the response to our comparison request.
@@ -165,10 +176,7 @@ impl Membership {
                 Some(_) => {}
             }
         }
-        for gone in gone.iter().take(most) {
-            mentioned.insert(gone.peer);
-            self.detector.declared(SwimId { peer: gone.peer, epoch: gone.epoch, life: gone.life }, now);
-        }
+        mentioned.extend(gone.iter().take(most).map(|gone| gone.peer));
         // The peer lacks every member of a differing bucket that it did not mention.
         if buckets > 0 {
             let differing: BTreeSet<usize> = differing.iter().map(|index| usize::from(*index)).collect();
@@ -186,17 +194,23 @@ impl Membership {
             self.schedule.trust_gossip_until = now;
         }
         self.ask_for(from, wanted, buckets == 0, now);
-        let news: Vec<Blob> = behind
-            .into_iter()
-            .take(MAX_PUSHED)
-            .filter_map(|peer| {
-                if peer == me.peer() {
-                    return Some(Blob(me.signed.clone()));
-                }
-                let member = self.table.get(&peer).filter(|member| member.is_up() || member.record.left)?;
-                Some(Blob(member.record.signed.clone()))
-            })
-            .collect();
-        self.send_records(from, news);
+        self.push(from, &behind);
+    }
+
+    /// Sends or offers the records that a peer lacks.
+    fn push(&mut self, to: PeerId, subjects: &[PeerId]) {
+        let is_offered = subjects.len() > FEW && self.has_trees(&to);
+        let mut records = Vec::new();
+        let mut offers = Vec::new();
+
+        for peer in subjects.iter().take(MAX_PUSHED) {
+            match self.table.get(peer).filter(|member| member.is_up() || member.record.left) {
+                Some(member) if is_offered => offers.push(Note::Tree(TreeNote::Has(Stamp::of(&member.record)))),
+                Some(member) => records.push(Blob(member.record.signed.clone())),
+                None if *peer == self.own.info.peer => records.push(Blob(self.own.record().signed.clone())),
+                None => {}
+            }
+        }
+        self.send_batch(to, records, &[], &offers);
     }
 }

@@ -41,9 +41,7 @@ impl Membership {
         }
         if dst != me && !matches!(packet.header.message, Message::Announce) {
             // It has an outdated identity of ours. `send` attaches our record.
-            if member.is_up() {
-                self.send(from, Bytes::new(), Vec::new());
-            }
+            self.send(from, Bytes::new(), Vec::new());
             return Ok(());
         }
         let may_renew = self.own.may_renew(now);

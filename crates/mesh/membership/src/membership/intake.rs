@@ -1,5 +1,6 @@
 //! Handles incoming messages and their records.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -7,8 +8,9 @@ use sinew_wire::{Features, PeerId, TooOld};
 
 use super::Membership;
 use super::member::{Member, Status, identity};
+use crate::detector::Verdict;
 use crate::record::UnverifiedRecord;
-use crate::wire::{self, Beat, Blob};
+use crate::wire::{self, Beat, Blob, Note};
 use crate::{DownReason, Event, Record, Refused};
 
 impl Membership {
@@ -18,6 +20,7 @@ impl Membership {
         }
 
         let (message, notes) = wire::decode_message(bytes)?;
+        self.note_duplicates(from, &message.records, now);
         let outcome = self.on_records(from, &message.records, now);
         if outcome.as_ref().is_err_and(Refused::is_hostile) {
             return outcome;
@@ -36,16 +39,22 @@ impl Membership {
         if !message.swim.0.is_empty() {
             self.on_packet(from, &message.swim.0, now)?;
         }
+
+        let mut tree_notes = BTreeSet::new();
         for note in notes {
-            self.on_note(from, note, now);
+            match note {
+                Note::Tree(note) => _ = tree_notes.insert(note),
+                note => self.on_note(from, note, now),
+            }
         }
+        self.on_tree_notes(from, tree_notes, now);
         outcome
     }
 
     /// The member that has sent a message with this hash of its member table.
     pub(super) fn sender(&mut self, from: PeerId, summary: u64, now: Instant) -> Result<&mut Member, Refused> {
         let is_telling = self.is_difference_telling(now);
-        if self.table.get(&from).is_none() {
+        if self.table.get(&from).is_none() || self.detector.doubts_verdict(&from) {
             // The sender is connected, so we can ask it for its record.
             self.join(from, now);
         } else if summary != self.table.summary() && is_telling {
@@ -166,6 +175,11 @@ impl Membership {
         if status == Status::Up && restarted {
             self.set_down(id.peer, DownReason::Restarted, now);
         }
+        if has_new_identity && !restarted {
+            // A member has returned, so a partition has probably ended.
+            self.returns = self.returns.saturating_add(u32::from(status == Status::Up));
+            self.detector.renew_if_away(now);
+        }
         self.table.replace(record.clone(), from);
         if restarted || record.left {
             self.forget_replica(id.peer);
@@ -181,6 +195,10 @@ impl Membership {
                 // The detector never saw it go down, so it will not report it as up.
                 self.set_up(id.peer, now);
             }
+        } else if self.detector.verdict(&id.peer) == Some(Verdict::Void) {
+            // The record is news only here.
+            self.detector.lift(id.peer);
+            return self.apply_detector(now);
         }
         // Records of down members are not forwarded, except for a goodbye.
         let up = self.table.get_up(&id.peer).is_some();

@@ -41,6 +41,8 @@ pub struct Member {
     pub(super) late_pulls: u32,
     /// The peer that brought its latest record.
     pub(super) source: PeerId,
+    /// The neighbours that get its records from another node.
+    pub(super) declined: Vec<PeerId>,
     /// Requests for a copy of its state that were in vain.
     pub(super) copy_tries: u32,
     pub(super) inquiry: Option<Box<Inquiry>>,
@@ -95,6 +97,7 @@ impl Member {
             stalled: None,
             pull_failures: 0,
             late_pulls: 0,
+            declined: Vec::new(),
             copy_tries: 0,
             inquiry: None,
         }

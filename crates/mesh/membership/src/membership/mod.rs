@@ -18,10 +18,12 @@ mod pending;
 mod pull;
 mod receipts;
 mod requests;
+mod returning;
 mod rumours;
 mod settle;
 mod table;
 mod tick;
+mod trees;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
@@ -39,6 +41,7 @@ use self::own::LocalNode;
 use self::pace::Pace;
 use self::pending::{Join, PendingRequest, Purpose, Rumours, Schedule, Settle};
 use self::table::MemberTable;
+use self::trees::Trees;
 use crate::detector::Detector;
 use crate::knowledge::Probes;
 use crate::wire::{self, Blob, Holds, Message, Note};
@@ -65,6 +68,7 @@ pub struct Membership {
     rng: ChaCha8Rng,
     outputs: VecDeque<Output>,
     rumours: Rumours,
+    trees: Trees,
     pace: Pace,
     requests: BTreeMap<u64, PendingRequest>,
     next_request: u64,
@@ -72,6 +76,8 @@ pub struct Membership {
     /// Whether a member has answered a comparison. A node that has only been contacted knows just that one member.
     has_compared: bool,
     is_link_thin: bool,
+    /// How often a member that was up here has taken a new identity.
+    returns: u32,
     /// Lost members that are not in the table. The caller bounds their number.
     former: BTreeSet<PeerId>,
     /// Those of them that have left, and the outdated nodes that have.
@@ -126,11 +132,13 @@ impl Membership {
             rng,
             outputs: VecDeque::new(),
             rumours: Rumours::default(),
+            trees: Trees::default(),
             requests: BTreeMap::new(),
             next_request: 0,
             joins: BTreeMap::new(),
             has_compared: false,
             is_link_thin: false,
+            returns: 0,
             former: BTreeSet::new(),
             departed: Vec::new(),
             differing: BTreeSet::new(),
@@ -201,9 +209,10 @@ impl Membership {
         std::mem::take(&mut self.departed)
     }
 
-    /// How often the others have declared this incarnation down.
-    pub const fn life(&self) -> u32 {
-        self.own.life
+    /// Rises with each sign that this node may have been declared down: it has taken a new identity, or a member has
+    /// that was up here. A member that was cut off tells nobody of its verdicts.
+    pub const fn verdicts(&self) -> u32 {
+        self.own.life.saturating_add(self.returns)
     }
 
     /// Reports that any data of a member arrived at `at`. A member is not declared failed while its data arrives: on a
@@ -342,7 +351,7 @@ impl Membership {
         if self.own.left {
             return None;
         }
-        let work = [Some(self.detector.next_deadline()), self.rumours.flush_at, self.next_tick()];
+        let work = [Some(self.detector.next_deadline()), self.rumours.flush_at, self.trees.flush_at, self.next_tick()];
         work.into_iter().flatten().min()
     }
 

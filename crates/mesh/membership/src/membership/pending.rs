@@ -26,6 +26,8 @@ pub(super) enum Purpose {
         buckets: usize,
         /// This node has just joined or returned, so the answer may name any number of members that it lacks.
         is_arriving: bool,
+        /// The peer was up when it was asked. Otherwise its verdicts may be those of a node that was cut off.
+        is_member: bool,
     },
     /// Fetches the records of `asked`. Those of `rest` follow in later requests.
     Records {

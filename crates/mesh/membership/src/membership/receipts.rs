@@ -41,6 +41,7 @@ impl Membership {
     pub(super) fn on_note(&mut self, from: PeerId, note: Note, now: Instant) {
         let me = self.own.identity();
         match note {
+            Note::Tree(_) => {}
             Note::Broadcast { members, wants_confirmation } => self.on_broadcast(from, members, wants_confirmation),
             Note::Request { origin, round, state } => {
                 let id = SwimId { peer: origin, epoch: state.epoch, life: state.life };

@@ -64,6 +64,11 @@ impl Membership {
         self.requests.values().any(|ask| ask.to == to && wanted(&ask.purpose))
     }
 
+    /// Whether a request for this node's record is in flight.
+    pub(super) fn is_fetching(&self, peer: &PeerId) -> bool {
+        self.requests.values().any(|ask| matches!(&ask.purpose, Purpose::Records { asked, .. } if asked.contains(peer)))
+    }
+
     pub(super) fn ask_records(&mut self, to: PeerId, peers: Vec<PeerId>, now: Instant) {
         self.ask_for(to, peers, false, now);
     }
@@ -187,7 +192,8 @@ impl Membership {
     fn answered(&mut self, ask: PendingRequest, response: Response, now: Instant) -> Result<(), Refused> {
         let from = ask.to;
         match (ask.purpose, response) {
-            (Purpose::Compare { buckets, .. }, Response::Differ { differing, stamps, gone, records }) => {
+            (Purpose::Compare { buckets, is_member, .. }, Response::Differ { differing, stamps, gone, records }) => {
+                self.note_answer(from, &stamps, now);
                 self.joins.remove(&from);
                 let is_first = !std::mem::replace(&mut self.has_compared, true);
                 self.own.joined_at.get_or_insert(now);
@@ -196,6 +202,10 @@ impl Membership {
                 let taken = self.on_records(from, &records, now);
                 if was_alone {
                     self.take_as_introduction(from, now);
+                }
+                self.lift_listed(&stamps, now);
+                if is_member {
+                    self.take_verdicts(&gone, now);
                 }
                 self.on_differences(from, buckets, &differing, &stamps, &gone, now);
 

@@ -104,7 +104,7 @@ impl Membership {
     }
 
     pub(super) fn flush_due(&mut self, now: Instant) {
-        if self.rumours.flush_at.is_some_and(|at| at <= now) {
+        if self.rumours.flush_at.into_iter().chain(self.trees.flush_at).any(|at| at <= now) {
             self.flush(now);
         }
     }
@@ -125,7 +125,8 @@ impl Membership {
         let news = std::mem::take(&mut self.rumours.news);
         let updates = self.detector.take_news();
         let mut notes: BTreeMap<PeerId, Vec<Note>> = BTreeMap::new();
-        for (to, note) in self.take_notes() {
+        let tree_notes = self.take_tree_notes(now).into_iter().map(|(to, note)| (to, Note::Tree(note)));
+        for (to, note) in tree_notes.chain(self.take_notes()) {
             notes.entry(to).or_default().push(note);
         }
 
@@ -138,8 +139,9 @@ impl Membership {
             .collect();
         for to in self.gossip_targets() {
             let relevant = records.iter().filter(|(subject, source, _)| *subject != to && *source != Some(to));
-            let relevant = relevant.map(|(_, _, record)| record.clone()).collect();
-            self.send_batch(to, relevant, &updates, &notes.remove(&to).unwrap_or_default());
+            let whole = relevant.filter(|(subject, ..)| !self.offers_instead(to, *subject, now));
+            let whole = whole.map(|(_, _, record)| record.clone()).collect();
+            self.send_batch(to, whole, &updates, &notes.remove(&to).unwrap_or_default());
         }
         for (to, notes) in notes {
             self.send_batch(to, Vec::new(), &[], &notes);
@@ -159,7 +161,7 @@ impl Membership {
     }
 
     /// Sends all this, in as many messages as it takes. Notes come after the records that they refer to.
-    fn send_batch(&mut self, to: PeerId, records: Vec<Blob>, updates: &[Update], mut notes: &[Note]) {
+    pub(super) fn send_batch(&mut self, to: PeerId, records: Vec<Blob>, updates: &[Update], mut notes: &[Note]) {
         let mut records = records.into_iter().peekable();
         let mut updates = updates.chunks(MAX_UPDATES).peekable();
 

@@ -155,6 +155,7 @@ fn renew(member: &mut Member, now: Instant) {
         met: member.met,
         direct: member.direct,
         source: member.source,
+        declined: std::mem::take(&mut member.declined),
         replica: std::mem::take(&mut member.replica),
         #[cfg(feature = "planted-bug-2")]
         confirmed: member.confirmed,

@@ -49,7 +49,7 @@ impl Membership {
         join.again_at = now + FIRST_PAUSE * 2u32.saturating_pow(join.tries.min(6));
         let down = self.table.get(&peer).filter(|member| !member.is_up()).map(|member| member.identity());
         self.start_comparison(peer, now);
-        // If we have marked it as down, it must learn that in order to refute it.
+        // If we have marked it as down, it must learn that in order to refute it. It may have done the same to us.
         if let Some(id) = down {
             self.detector.announce(id);
             self.apply_detector(now);

@@ -9,13 +9,13 @@ use crate::world::World;
 use crate::world::connections::IDLE;
 use crate::world::net::Net;
 
-const SECOND: Duration = Duration::from_secs(1);
+pub(crate) const SECOND: Duration = Duration::from_secs(1);
 
 /// More keys than a record carries.
 const MANY: usize = 30;
 
 /// Nodes that have joined through the first, each with some services, and room for one more.
-fn realm(seed: u64, nodes: usize, services: usize) -> World {
+pub(crate) fn realm(seed: u64, nodes: usize, services: usize) -> World {
     let net = Net { loss: 0.0, duplicates: 0.0, delay: (200, 2_000), cuts: Default::default() };
     let mut world = World::new(seed, nodes + 1, net, MembershipConfig::new("simulated"));
     world.judge = Some(invariants::ignorant);
@@ -31,7 +31,7 @@ fn realm(seed: u64, nodes: usize, services: usize) -> World {
     world
 }
 
-fn announce(world: &mut World, node: usize, services: usize) {
+pub(crate) fn announce(world: &mut World, node: usize, services: usize) {
     for number in 0..services {
         world.set(
             node,
@@ -42,7 +42,7 @@ fn announce(world: &mut World, node: usize, services: usize) {
 }
 
 #[track_caller]
-fn converges(world: &mut World, time: Duration) {
+pub(crate) fn converges(world: &mut World, time: Duration) {
     world.run(time);
     assert_eq!(world.unconverged(), None);
     assert_eq!(world.problems.first(), None);
@@ -59,7 +59,7 @@ fn settles(world: &mut World, node: usize) {
 }
 
 /// The pairs of a node and a member that it has declared down.
-fn verdicts(world: &World) -> impl Iterator<Item = (usize, usize)> {
+pub(crate) fn verdicts(world: &World) -> impl Iterator<Item = (usize, usize)> {
     world.told.iter().filter_map(|told| match &told.event {
         Event::Down { peer, .. } => Some((told.node, world.index(peer)?)),
         _ => None,

@@ -11,9 +11,11 @@ mod far;
 mod invariants;
 mod large;
 mod providers;
+mod returns;
 mod scenario;
 #[path = "../../../../../tests/harness/size.rs"]
 mod size;
+mod trees;
 mod world;
 
 use std::time::Duration;

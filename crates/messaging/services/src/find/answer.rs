@@ -59,7 +59,13 @@ impl DiscoveryState {
                 let instances = instances.into_iter().map(|(detail, _)| detail).collect();
                 Answer::Instances { name, region, instances, more }
             }
+            Question::Changed { names } => {
+                self.noticed(*asker, names);
+                Answer::Noted
+            }
             Question::Listing { name, start, max } => {
+                self.add_reader(&name, *asker);
+
                 // In this order, every instance that the page lacks because it has departed is among the departures.
                 let (instances, more) =
                     self.page(&name, features, start, max, max_bytes - MAX_DEPARTURES * DEPARTURE_BYTES, now);

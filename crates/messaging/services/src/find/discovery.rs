@@ -27,6 +27,7 @@ use crate::find::network::Network;
 use crate::find::presence::PresenceView;
 use crate::find::protocol::Question;
 use crate::find::provider::{Providers, ProvidersError, Scope};
+use crate::find::readers::WATCHING;
 use crate::find::refusal::refusal_of;
 use crate::find::state::DiscoveryState;
 use crate::find::stats::Stats;
@@ -181,13 +182,22 @@ impl Discovery {
             return Err(Refusal::Replaced);
         }
 
+        let earlier = state.registry.instance(LeaseId { session: owner.session, lease });
+        let is_update = earlier.is_some_and(|earlier| earlier.procedure.as_deref() == procedure.as_ref());
+
         let offer = Offer { lease, name: &name, ttl, metadata, procedure };
         let announced = state.registry.announce_as(owner, login, stamp, offer, clock::now());
         let announced = announced.map_err(|why| refusal_of(why, lease))?;
+        let grant = Grant { ttl: announced.ttl, id: announced.number };
+        if is_update {
+            shared.metadata_changed(&mut state, &announced.name, announced.instances);
+            return Ok(grant);
+        }
+
         shared.note_ended(&mut state, announced.ended.iter().map(|ended| ended.number));
         let ended = announced.ended.iter().map(|ended| (&ended.name, ended.instances));
         shared.local_changed(&mut state, ended.chain([(&announced.name, announced.instances)]));
-        Ok(Grant { ttl: announced.ttl, id: announced.number })
+        Ok(grant)
     }
 
     /// Ends the leases that a client has from its earlier connections, on every node: those up to this
@@ -526,6 +536,9 @@ impl Discovery {
         }
         shared.had_peers.store(true, Ordering::Relaxed);
         let state = &mut *shared.state.lock();
+        if name == WATCHING {
+            return state.readers.set_watching(node, instances.is_some());
+        }
         if let Some((client, version)) = successions::parse(name).filter(|_| instances.is_some()) {
             shared.succeeded(state, client, node, version);
             return;
@@ -570,6 +583,11 @@ impl Discovery {
         if std::mem::replace(&mut self.shared().state.lock().coverage.members, members) != members {
             self.shared().maintenance_due.notify_one();
         }
+    }
+
+    /// Records whether all members have the feature `RELEASE_0_2_0`. Until then, new metadata is gossiped to all.
+    pub fn set_upgraded(&self, is_upgraded: bool) {
+        self.shared().state.lock().readers.is_upgraded = is_upgraded;
     }
 
     /// Removes all services of a node that has left the realm.
@@ -617,6 +635,7 @@ impl Discovery {
             dht_failed: counts.dht_failed.get(),
             dht_queries: counts.dht_queries.get(),
             dht_found: counts.dht_found.get(),
+            notices_gossiped: counts.notices_gossiped.get(),
             asks_answered: counts.asks_answered.get(),
             asks_refused: counts.asks_refused.get(),
             answers_refused: counts.answers_refused.get(),

@@ -1,5 +1,6 @@
 use std::sync::Arc;
 
+use crate::find::readers::WATCHING;
 use crate::find::state::{DiscoveryState, Tables};
 
 /// Changes to local services that the other nodes have yet to learn. One task takes them and publishes them.
@@ -23,6 +24,11 @@ impl LocalChanges {
         }
     }
 
+    /// Adds the changes of metadata that some node may not have been told of yet. Call it before a settle.
+    pub fn hurry(&self) {
+        self.shared.gossip_unconfirmed();
+    }
+
     /// Takes up to `max` changed names with their latest local instance counts (`None` for zero).
     pub fn take(&self, max: usize) -> Vec<(String, Option<u32>)> {
         let Tables { departures, changes, successions, .. } = &mut *self.shared.state.lock();
@@ -32,7 +38,10 @@ impl LocalChanges {
         let mut taken: Vec<_> = first.map(|(entry, is_set)| (entry, is_set.then_some(0))).collect();
 
         let changes = changes.take(max - taken.len());
-        taken.extend(changes.into_iter().map(|(name, instances)| (name.as_ref().to_owned(), instances)));
+        for (name, instances) in changes {
+            let instances = if *name == *WATCHING { instances.and(Some(0)) } else { instances };
+            taken.push((name.as_ref().to_owned(), instances));
+        }
 
         // A succession follows the leases that the client has asked for again, which would otherwise count as withdrawn.
         let last = successions.unpublished.drain(..successions.unpublished.len().min(max - taken.len()));

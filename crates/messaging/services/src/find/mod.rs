@@ -9,7 +9,7 @@
 //!
 //! Every node has a *directory*: the names of all services, and how many instances each node has. A service that is
 //! looked up or called also gets a *table*, with a row for each node that has it. A row keeps that node's *listing* of
-//! its instances until gossip reports a change. Lookups, the [`Providers`] of calls and each [`PresenceView`] are read
+//! its instances until that node reports a change. Lookups, the [`Providers`] of calls and each [`PresenceView`] are read
 //! from the same table.
 //!
 //! A *search* ranks the services by their descriptions. It asks every node that has services for its best matches, and
@@ -42,6 +42,7 @@ mod presence;
 mod protocol;
 mod provider;
 mod provider_sets;
+mod readers;
 mod refusal;
 mod roster;
 mod search;
@@ -63,5 +64,6 @@ pub use network::Network;
 pub use presence::PresenceView;
 pub(crate) use provider::Scope;
 pub use provider::{Provider, Providers, ProvidersError};
+pub use readers::WATCHING;
 pub use stats::Stats;
 pub use watch::{Watch, Watched};

@@ -35,6 +35,9 @@ pub(crate) const MAX_INSTANCES: usize = 256;
 /// Maximum departures in one answer. Gossip brings all of them, only later.
 pub(crate) const MAX_DEPARTURES: usize = 128;
 
+/// Maximum names in a [`Question::Changed`]. So many of the longest fit into a question.
+pub(crate) const MAX_CHANGED: usize = MAX_QUESTION / (sinew_topic::MAX_NAME_BYTES + 8) - 1;
+
 /// Maximum unreachable nodes in one answer.
 pub(crate) const MAX_ABSENT: usize = 512;
 
@@ -69,6 +72,11 @@ pub(crate) enum Question {
         start: u32,
         /// Maximum instances to return.
         max: u32,
+    },
+    /// A notice that instances of the sender have new metadata. Only for nodes with the feature `RELEASE_0_2_0`.
+    Changed {
+        /// The services.
+        names: Vec<String>,
     },
 }
 
@@ -113,6 +121,8 @@ pub(crate) enum Answer {
         /// The latest departures from the service, with their ages in milliseconds.
         departures: Vec<(Departure, u32)>,
     },
+    /// The answer to [`Question::Changed`].
+    Noted,
 }
 
 /// An unreachable node, with the services that it had.
@@ -207,6 +217,7 @@ impl Question {
         let is_valid = match &question {
             Self::Instances { name, .. } | Self::Listing { name, .. } => check_name(name).is_ok(),
             Self::Absent => true,
+            Self::Changed { names } => names.len() <= MAX_CHANGED && names.iter().all(|name| check_name(name).is_ok()),
             Self::Unused2 | Self::Unused3 => false,
             Self::Search(Search { question, within }) => {
                 check_question(question).is_ok()

@@ -20,6 +20,7 @@ use crate::find::departures::{Departure, Departures};
 use crate::find::dht::DhtNames;
 use crate::find::directory::Directory;
 use crate::find::network::Network;
+use crate::find::readers::Readers;
 use crate::find::successions::{ClientKey, Succession, Successions};
 use crate::find::watchers::Watchers;
 use crate::leases::{ChangeSet, Ended, Registry, Snapshot};
@@ -99,6 +100,7 @@ pub(crate) struct Tables {
     pub(crate) dht: DhtNames,
     pub(crate) coverage: Coverage,
     pub(crate) watchers: Watchers,
+    pub(crate) readers: Readers,
     pub(crate) cache: Cache,
     pub(crate) departures: Departures,
     pub(crate) successions: Successions,
@@ -113,6 +115,7 @@ pub(crate) struct Counts {
     pub(crate) expired: Counter,
     pub(crate) directory_refused: Counter,
     pub(crate) departures_dropped: Counter,
+    pub(crate) notices_gossiped: Counter,
     pub(crate) asks_answered: Counter,
     pub(crate) asks_refused: Counter,
     pub(crate) answers_refused: Counter,
@@ -135,6 +138,7 @@ impl DiscoveryState {
             dht: DhtNames::new(config.dht_names),
             coverage: Coverage::default(),
             watchers: Watchers::new(config.watchers, config.watch_backlog.max(1)),
+            readers: Readers::default(),
             cache: Cache::new(config.cache_names),
             departures: Departures::default(),
             successions: Successions::default(),
@@ -203,6 +207,7 @@ impl DiscoveryState {
     /// Tells the callers on all nodes that local instances have changed. The entry gets a new version, even if the count
     /// is the same.
     pub(crate) fn publish_change(&self, state: &mut Tables, name: &Arc<str>, instances: u32) {
+        state.readers.forget(name);
         if state.changes.set(name, instances) {
             self.changed.notify_one();
         }
@@ -291,6 +296,7 @@ impl DiscoveryState {
             }
             state.gone.push_back(node);
             state.coverage.remove(&node);
+            state.readers.set_watching(node, false);
         }
         self.maintenance_due.notify_one();
         loop {

@@ -26,6 +26,8 @@ pub struct Stats {
     pub dht_queries: u64,
     /// Those that named another node.
     pub dht_found: u64,
+    /// Changes of metadata that were gossiped because a node had not confirmed its notice, since the start.
+    pub notices_gossiped: u64,
     /// Questions of other nodes answered, since the start.
     pub asks_answered: u64,
     /// Questions of other nodes refused since the start, as invalid or over the rate limit.
@@ -67,13 +69,14 @@ impl Stats {
     }
 
     /// The counters, by metric label.
-    pub const fn counters(&self) -> [(&'static str, u64); 11] {
+    pub const fn counters(&self) -> [(&'static str, u64); 12] {
         [
             ("expired", self.expired),
             ("directory_refused", self.directory_refused),
             ("dht_failed", self.dht_failed),
             ("dht_queries", self.dht_queries),
             ("dht_found", self.dht_found),
+            ("notices_gossiped", self.notices_gossiped),
             ("asks_answered", self.asks_answered),
             ("asks_refused", self.asks_refused),
             ("answers_refused", self.answers_refused),

@@ -144,6 +144,14 @@ impl Table {
         self.changed();
     }
 
+    /// A member has said that the metadata of an instance has changed.
+    pub(crate) fn outdate_row(&mut self, node: &PeerId) {
+        if let Some(row) = self.rows.get_mut(node) {
+            row.outdate(clock::now());
+            self.changed();
+        }
+    }
+
     /// Makes the next reader ask every node again.
     pub(crate) fn outdate(&mut self) {
         let now = clock::now();

@@ -2,6 +2,7 @@ use std::sync::Arc;
 
 use sinew_access::{Denied, Permit, Verb};
 
+use crate::find::readers::WATCHING;
 use crate::find::state::DiscoveryState;
 use crate::find::watchers::Watcher;
 
@@ -36,6 +37,7 @@ pub struct Watch {
 
 impl Watch {
     pub(crate) fn new(shared: Arc<DiscoveryState>, permit: Permit, number: u64, watcher: Arc<Watcher>) -> Self {
+        shared.set_flag(&mut shared.state.lock(), WATCHING, true);
         Self { shared, watcher, number, permit, listing: Some(None) }
     }
 
@@ -95,7 +97,11 @@ impl Watch {
 
 impl Drop for Watch {
     fn drop(&mut self) {
-        self.shared.state.lock().watchers.remove(self.number);
+        let mut state = self.shared.state.lock();
+        state.watchers.remove(self.number);
+
+        let is_watching = state.watchers.has_watch();
+        self.shared.set_flag(&mut state, WATCHING, is_watching);
     }
 }
 

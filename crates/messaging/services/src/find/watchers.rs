@@ -95,6 +95,11 @@ impl Watchers {
         self.table.len()
     }
 
+    /// Whether any of them is a watch, and not a view of presence.
+    pub(crate) fn has_watch(&self) -> bool {
+        self.table.values().any(|watcher| !watcher.wants_listings)
+    }
+
     pub(crate) fn any_for(&self, name: &str) -> bool {
         self.table.values().any(|watcher| name.starts_with(&*watcher.prefix))
     }

@@ -198,6 +198,11 @@ impl Registry {
         self.end(id).ok_or(NoSuchLease(id))
     }
 
+    /// The instance of a lease.
+    pub fn instance(&self, id: LeaseId) -> Option<&Instance> {
+        Some(&self.leases.get(&id)?.instance)
+    }
+
     /// The numbers and names of a session's leases.
     pub fn held_by(&self, session: u64) -> Vec<(u32, Arc<str>)> {
         let named = |&lease: &u32| Some((lease, Arc::clone(&self.leases.get(&LeaseId { session, lease })?.name)));

@@ -19,9 +19,9 @@ use sinew_membership::{
 };
 use sinew_overlay::{self as overlay, Purpose, RequestError};
 use sinew_pubsub::{NodeInterest, Overlooked, PubSub};
-use sinew_services::find::LocalChanges;
+use sinew_services::find::{LocalChanges, WATCHING};
 use sinew_topic::Pattern;
-use sinew_wire::PeerId;
+use sinew_wire::{Features, PeerId};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tracing::{debug, info, warn};
@@ -415,6 +415,10 @@ impl Driver {
         // A node that is cut off from a large realm must not turn to the DHT as soon as it returns.
         self.context.discovery.set_members(self.context.members.len() + self.away.len());
 
+        let features = |member: &sinew_membership::Member| Features(member.record().info.features);
+        let is_upgraded = self.membership.members().all(|member| features(member).contains(Features::RELEASE_0_2_0));
+        self.context.discovery.set_upgraded(is_upgraded);
+
         let probes = self.membership.probes();
         let has_changed = self.context.knowledge.send_if_modified(|knowledge| knowledge.review(probes, now));
 
@@ -457,7 +461,8 @@ impl Driver {
         }
 
         let longest_silence = self.context.config.membership.suspicion;
-        let was_declared_down = self.absence.was_declared_down(self.membership.life(), longest_silence, Instant::now());
+        let was_declared_down =
+            self.absence.was_declared_down(self.membership.verdicts(), longest_silence, Instant::now());
 
         if has_slept || was_declared_down {
             info!(has_slept, "this node was away from its realm, so its subscribers may have missed messages");
@@ -554,6 +559,10 @@ impl Driver {
         // Discovery dropped its services when it failed. Pub/sub has kept its subscriptions.
         for (name, instances) in self.services_of(&peer) {
             self.context.discovery.remote_changed(peer, name, Some(instances));
+        }
+        let mut published = self.membership.member(&peer).into_iter().flat_map(sinew_membership::Member::published);
+        if published.any(|(key, _)| matches!(key, Key::Service(name) if name == WATCHING)) {
+            self.context.discovery.remote_changed(peer, WATCHING, Some(0));
         }
     }
 

@@ -23,6 +23,7 @@ impl Driver {
     /// Publishes all changes of subscriptions and services so far.
     pub(super) fn take_changes(&mut self) {
         self.pubsub.interest().hurry();
+        self.changes.hurry();
         self.take_interest(usize::MAX);
         self.take_services(usize::MAX);
     }

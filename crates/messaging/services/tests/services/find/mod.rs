@@ -2,6 +2,7 @@
 
 mod access;
 mod alone;
+mod notices;
 mod overlay;
 mod search;
 mod simulated;
