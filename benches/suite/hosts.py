@@ -12,6 +12,7 @@ CARRIER_NAT = """table ip nat {
     chain out { type nat hook postrouting priority 100; oifname eth0 masquerade fully-random; }
     chain in { type filter hook input priority 0; iifname eth0 ct state new drop; }
 }"""
+COUNTER = "table ip count { chain out { type filter hook postrouting priority 0; oifname eth0 counter; }; }"
 
 
 class Namespace:
@@ -47,6 +48,7 @@ class Host:
     # The namespace and the interface at the other end of its cable.
     outside: Namespace
     port: str
+    is_counting: bool = False
 
     def bytes(self) -> int:
         """Sent and received so far, with IP headers."""
@@ -55,6 +57,14 @@ class Host:
         octets = int(counters[0]) + int(counters[8])
         packets = int(counters[1]) + int(counters[9])
         return octets - packets * ETHERNET_HEADER_BYTES
+
+    def offered(self) -> int:
+        """What it has tried to send so far, also if its link has dropped that. Counts from the first call."""
+        if not self.is_counting:
+            self.inside.execute("nft", "-f", "-", text=COUNTER)
+            self.is_counting = True
+        listed = subprocess.check_output([*self.inside.prefix, "nft", "list", "table", "ip", "count"], text=True)
+        return int(listed.split(" bytes ")[1].split()[0])
 
     def limit(self, rate: str) -> None:
         """Slows both directions down, with a buffer of 300 ms."""

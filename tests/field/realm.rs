@@ -144,6 +144,12 @@ impl Realm {
         kernel::with(|kernel| kernel.network.ports[host].link = link);
     }
 
+    /// The router of a host that is alone at its site restarts, and gets another public address.
+    pub(crate) fn renumber(&mut self, host: HostId) {
+        fault(&[host], format_args!("{} has a new public address", host_name(host)));
+        kernel::with(|kernel| kernel.network.renumber(host));
+    }
+
     /// Drops all packets from some hosts to other hosts, in this direction only.
     pub(crate) fn cut(&mut self, senders: &[HostId], receivers: &[HostId]) {
         let smaller_side = if senders.len() <= receivers.len() { senders } else { receivers };
@@ -211,8 +217,8 @@ impl Realm {
         rules::calls::check_calls_to_all(&truth());
 
         for host in 0..self.plan.hosts.len() {
-            let (sent, received) = kernel::with(|kernel| kernel.network.ports[host].bytes());
-            note(format_args!("{} has sent {sent} bytes, and received {received}", host_name(host)));
+            let traffic = kernel::with(|kernel| kernel.network.ports[host].traffic.clone());
+            note(format_args!("{} has sent and received {traffic:?}", host_name(host)));
         }
     }
 

@@ -18,7 +18,7 @@ pub(crate) use self::link::Link;
 use self::link::Pipe;
 use self::nat::Nat;
 pub(crate) use self::nat::NatKind;
-use self::packet::Packet;
+use self::packet::{Packet, Protocol, Purpose};
 
 pub(crate) type HostId = usize;
 pub(crate) type SiteId = usize;
@@ -44,17 +44,21 @@ pub(crate) struct Port {
     pub(crate) link: Link,
     /// False during a dropout. The host keeps its interface and its address.
     pub(crate) is_in_range: bool,
-    sent: u64,
-    received: u64,
+    /// The bytes that the host has sent and received, with their IP headers.
+    pub(crate) traffic: BTreeMap<(Protocol, Purpose), (u64, u64)>,
     site: SiteId,
     up: Pipe,
     down: Pipe,
 }
 
 impl Port {
-    /// The bytes that the host has sent and received, with their IP headers.
-    pub(crate) const fn bytes(&self) -> (u64, u64) {
-        (self.sent, self.received)
+    /// The sums of its [`Self::traffic`].
+    pub(crate) fn bytes(&self) -> (u64, u64) {
+        self.traffic.values().fold((0, 0), |sums, (sent, received)| (sums.0 + sent, sums.1 + received))
+    }
+
+    fn counts(&mut self, packet: &Packet) -> &mut (u64, u64) {
+        self.traffic.entry((packet.protocol(), packet.purpose())).or_default()
     }
 }
 
@@ -99,14 +103,21 @@ impl Network {
         hosts.insert(address, id);
 
         let (up, down) = Default::default();
-        self.ports.push(Port { address, link, is_in_range: true, sent: 0, received: 0, site, up, down });
+        self.ports.push(Port { address, link, is_in_range: true, traffic: BTreeMap::new(), site, up, down });
         id
+    }
+
+    /// The router of the host's site restarts, and gets another public address.
+    pub(crate) fn renumber(&mut self, host: HostId) {
+        if let Some(nat) = &mut self.sites[self.ports[host].site].nat {
+            nat.renumber();
+        }
     }
 
     /// Returns when the packet reaches the site of its destination, or `None` if it is lost before.
     pub(crate) fn send(&mut self, sender: HostId, mut packet: Packet, now: Duration) -> Option<(Duration, Flight)> {
         let port = &mut self.ports[sender];
-        port.sent += packet.size() as u64;
+        port.counts(&packet).0 += packet.size() as u64;
         if !port.is_in_range {
             return None;
         }
@@ -147,7 +158,7 @@ impl Network {
             }
 
             let arrival = port.down.carry(&port.link, now, packet.size(), &mut self.random)?;
-            port.received += packet.size() as u64;
+            port.counts(&packet).1 += packet.size() as u64;
             Some((arrival, receiver, packet.clone()))
         };
         receivers.into_iter().filter_map(carry).collect()

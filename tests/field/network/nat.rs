@@ -35,6 +35,11 @@ impl Nat {
         Self { kind, address, ports: BTreeMap::new(), owners: BTreeMap::new(), flows: BTreeMap::new() }
     }
 
+    /// Forgets all flows, and takes the next address of its range.
+    pub(super) fn renumber(&mut self) {
+        *self = Self::new(self.kind, Ipv4Addr::from(self.address.to_bits() + 1));
+    }
+
     /// Gives an outgoing packet its public source.
     pub(super) fn send(&mut self, packet: &mut Packet, now: Duration, random: &mut SmallRng) {
         let protocol = packet.protocol();
@@ -52,6 +57,10 @@ impl Nat {
 
     /// Gives an incoming packet its private destination. Returns whether the router admits the packet.
     pub(super) fn receive(&mut self, packet: &mut Packet, now: Duration) -> bool {
+        if *packet.to.ip() != self.address {
+            return false;
+        }
+
         let protocol = packet.protocol();
         let timeout = self.timeout(protocol);
         let flow = self.flows.get_mut(&(protocol, packet.to.port(), packet.from));

@@ -16,6 +16,15 @@ pub(crate) enum Protocol {
     Tcp,
 }
 
+/// What a packet is for, as far as its headers show that.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Purpose {
+    Mdns,
+    /// A QUIC packet with a long header, or a SYN.
+    Handshake,
+    Established,
+}
+
 #[derive(Debug, Clone)]
 pub(crate) struct Packet {
     pub(crate) from: SocketAddrV4,
@@ -53,6 +62,16 @@ impl Packet {
         match self.body {
             Body::Segment(_) => Protocol::Tcp,
             Body::Datagram(_) | Body::PortUnreachable => Protocol::Udp,
+        }
+    }
+
+    pub(crate) fn purpose(&self) -> Purpose {
+        match &self.body {
+            _ if self.to.ip().is_multicast() => Purpose::Mdns,
+            // Source: RFC 9000, section 17.2.
+            Body::Datagram(data) if data.first().is_some_and(|first| first & 0x80 != 0) => Purpose::Handshake,
+            Body::Segment(Segment { kind: SegmentKind::Syn, .. }) => Purpose::Handshake,
+            _ => Purpose::Established,
         }
     }
 

@@ -2,6 +2,7 @@
 
 mod backpressure;
 mod faults;
+mod fleet;
 mod homes;
 mod idle;
 mod large;

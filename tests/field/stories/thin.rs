@@ -165,7 +165,7 @@ fn without_traffic(plan: Plan) -> Realm {
 }
 
 /// The bytes that each host sends and receives during a part of the story.
-fn costs(realm: &mut Realm, part: impl FnOnce(&mut Realm)) -> Vec<u64> {
+pub(super) fn costs(realm: &mut Realm, part: impl FnOnce(&mut Realm)) -> Vec<u64> {
     let total = |host: HostId| {
         let (sent, received) = kernel::with(|kernel| kernel.network.ports[host].bytes());
         sent + received
