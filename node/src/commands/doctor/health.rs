@@ -23,7 +23,7 @@ pub(super) async fn lines(admin: &Admin, limit: Duration) -> Vec<Line> {
     }
 }
 
-/// `sinew check` leaves this out, because a host may be read-only on purpose, and its monitor would never be quiet.
+/// Adds the remedy to the warning of `sinew check`.
 async fn unsaved_list(admin: &Admin, limit: Duration) -> Option<Line> {
     let page = admin::page(admin, "/metrics", limit).await.ok()?;
     let detail = "the node cannot save its access list, so after a restart it may admit a revoked device";
