@@ -1,6 +1,6 @@
 //! The state of unfinished work: requests, gossip, settles, joins and periodic jobs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use sinew_wire::PeerId;
@@ -64,6 +64,18 @@ impl Rumours {
     pub(super) fn add(&mut self, subject: PeerId, source: Option<PeerId>) {
         self.news.insert(subject, source);
     }
+}
+
+/// The notes that shape the trees of the gossip. Each table has at most one entry for each origin and neighbour.
+#[derive(Debug, Default)]
+pub(super) struct Trees {
+    /// The neighbours that have declined a record, each with its origin.
+    pub(super) offers: BTreeSet<(PeerId, PeerId)>,
+    /// The neighbours that have sent a record that was here already, each with its origin.
+    pub(super) duplicates: BTreeSet<(PeerId, PeerId)>,
+    /// The records that this node has asked for, and until when it waits for them.
+    pub(super) asked: BTreeMap<PeerId, ((u64, u64), Instant)>,
+    pub(super) flush_at: Option<Instant>,
 }
 
 /// A pending call of `Membership::settle`.

@@ -16,18 +16,6 @@ use crate::wire::{Blob, Note, Stamp, TreeNote};
 /// For how long the notes are batched. A tree that has lost a node delays one record by this much.
 const BATCH: Duration = Duration::from_millis(200);
 
-/// Each table has at most one entry for each origin and neighbour.
-#[derive(Debug, Default)]
-pub(super) struct Trees {
-    /// The neighbours that have declined a record, each with its origin.
-    offers: BTreeSet<(PeerId, PeerId)>,
-    /// The neighbours that have sent a record that was here already, each with its origin.
-    duplicates: BTreeSet<(PeerId, PeerId)>,
-    /// The records that this node has asked for, and until when it waits for them.
-    asked: BTreeMap<PeerId, ((u64, u64), Instant)>,
-    pub(super) flush_at: Option<Instant>,
-}
-
 impl Membership {
     /// Whether a member knows the notes of this file.
     pub(super) fn has_trees(&self, peer: &PeerId) -> bool {

@@ -38,6 +38,7 @@ mod locate;
 mod lookup;
 mod maintenance;
 mod network;
+mod notices;
 mod presence;
 mod protocol;
 mod provider;

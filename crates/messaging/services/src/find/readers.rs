@@ -1,18 +1,11 @@
-//! Tells only those nodes of an instance's new metadata that have its listing, or a watch.
-//!
-//! Gossip would bring a new record to every node of the realm. It still does whenever a notice may not be enough: if one
-//! is not confirmed in time, for a settle, for many readers, and while a node of release 0.1.7 is a member.
+//! Which nodes have to learn of an instance's new metadata, and what they have not confirmed yet.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use hashbrown::hash_map::Entry;
 use hashbrown::{HashMap, HashSet};
 use sinew_wire::PeerId;
 
-use crate::find::fetch::request_with_retry;
-use crate::find::protocol::{MAX_CHANGED, Question};
-use crate::find::state::{DiscoveryState, Tables};
+use crate::find::protocol::MAX_CHANGED;
 
 /// The flag of a node whose clients watch services. A watch reports a change without having read a listing.
 ///
@@ -24,9 +17,6 @@ const MAX_READERS: usize = 16;
 
 /// The names that may wait for one node. Further ones are gossiped.
 const MAX_WAITING: usize = 4_096;
-
-/// How long a near node has to confirm a notice.
-const TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Default)]
 pub(crate) struct Readers {
@@ -61,13 +51,20 @@ impl Readers {
         }
     }
 
+    pub(crate) fn add(&mut self, name: &str, node: PeerId) {
+        let readers = self.by_name.entry(name.into()).or_default();
+        if readers.len() <= MAX_READERS && !readers.contains(&node) {
+            readers.push(node);
+        }
+    }
+
     /// The gossip tells all readers of a change of this service.
     pub(crate) fn forget(&mut self, name: &str) {
         self.by_name.remove(name);
     }
 
     /// The nodes to tell of a change. `None` if it needs the gossip.
-    fn take(&mut self, name: &str) -> Option<HashSet<PeerId>> {
+    pub(crate) fn take(&mut self, name: &str) -> Option<HashSet<PeerId>> {
         if !self.is_upgraded || self.watching.len() > MAX_READERS {
             return None;
         }
@@ -77,99 +74,33 @@ impl Readers {
         let has_room = |node| self.queues.get(node).is_none_or(|queue| queue.waiting.len() < MAX_WAITING);
         (nodes.len() <= MAX_READERS && nodes.iter().all(has_room)).then_some(nodes)
     }
-}
 
-impl DiscoveryState {
-    /// Call it before the instances are read for `node`, so that no change falls in between.
-    pub(crate) fn add_reader(&self, name: &str, node: PeerId) {
-        let state = &mut *self.state.lock();
-        if state.registry.instances(name) == 0 {
-            return;
-        }
-
-        let readers = state.readers.by_name.entry(name.into()).or_default();
-        if readers.len() <= MAX_READERS && !readers.contains(&node) {
-            readers.push(node);
-        }
+    /// Returns whether the node needs a task that sends its notices.
+    pub(crate) fn queue(&mut self, node: PeerId, name: &Arc<str>) -> bool {
+        let is_idle = !self.queues.contains_key(&node);
+        self.queues.entry(node).or_default().waiting.insert(Arc::clone(name));
+        is_idle
     }
 
-    /// A local instance has new metadata. Must be called in a tokio runtime.
-    pub(crate) fn metadata_changed(self: &Arc<Self>, state: &mut Tables, name: &Arc<str>, instances: u32) {
-        let Some(nodes) = state.readers.take(name) else { return self.local_changed(state, [(name, instances)]) };
-
-        self.snapshot.store(Arc::new(state.registry.snapshot()));
-        if let Some(table) = state.cache.get(name) {
-            table.changed();
+    /// The names for the notice after a confirmed one. Without any, the node's task has to end.
+    pub(crate) fn next_notice(&mut self, node: PeerId) -> Option<Vec<String>> {
+        let queue = self.queues.get_mut(&node)?;
+        if queue.waiting.is_empty() {
+            self.queues.remove(&node);
+            return None;
         }
-        state.watchers.changed(name);
-        self.next_revision();
-        self.maintenance_due.notify_one();
 
-        for node in nodes {
-            let queue = state.readers.queues.entry(node);
-            if matches!(queue, Entry::Vacant(_)) {
-                tokio::spawn(Arc::clone(self).send_notices(node));
-            }
-            queue.or_default().waiting.insert(Arc::clone(name));
-        }
+        queue.unconfirmed = queue.waiting.extract_if(|_| true).take(MAX_CHANGED).collect();
+        Some(queue.unconfirmed.iter().map(|name| name.as_ref().to_owned()).collect())
     }
 
-    /// Hands all changes whose notices are not confirmed yet to the gossip.
-    pub(crate) fn gossip_unconfirmed(&self) {
-        let state = &mut *self.state.lock();
-        let names: Vec<_> = state.readers.queues.values_mut().flat_map(Queue::drain).collect();
-        self.gossip(state, names);
+    /// The names that a node has not confirmed. Its task has to end.
+    pub(crate) fn give_up(&mut self, node: PeerId) -> Vec<Arc<str>> {
+        self.queues.remove(&node).map(|mut queue| queue.drain().collect()).unwrap_or_default()
     }
 
-    fn gossip(&self, state: &mut Tables, names: Vec<Arc<str>>) {
-        for name in names {
-            let instances = state.registry.instances(&name);
-            self.counts.notices_gossiped.inc();
-            self.publish_change(state, &name, instances);
-        }
-    }
-
-    async fn send_notices(self: Arc<Self>, node: PeerId) {
-        let mut is_confirmed = true;
-        while let Some(names) = self.next_notice(node, is_confirmed) {
-            is_confirmed = self.notify(node, names).await;
-        }
-    }
-
-    async fn notify(&self, node: PeerId, names: Vec<String>) -> bool {
-        let Some(links) = self.links.get().filter(|links| links.gossips_changes(&node)) else { return false };
-        let question = Question::Changed { names }.encode();
-        request_with_retry(&**links, node, question, self.patience(TIMEOUT, &[node])).await.is_ok()
-    }
-
-    /// The names for the next notice. Removes the queue if there are none.
-    fn next_notice(&self, node: PeerId, is_confirmed: bool) -> Option<Vec<String>> {
-        let state = &mut *self.state.lock();
-        let queue = state.readers.queues.get_mut(&node)?;
-
-        if is_confirmed && !queue.waiting.is_empty() {
-            queue.unconfirmed = queue.waiting.extract_if(|_| true).take(MAX_CHANGED).collect();
-            return Some(queue.unconfirmed.iter().map(|name| name.as_ref().to_owned()).collect());
-        }
-
-        let mut queue = state.readers.queues.remove(&node)?;
-        if !is_confirmed {
-            self.gossip(state, queue.drain().collect());
-        }
-        None
-    }
-
-    /// Handles the notice of another node.
-    pub(crate) fn noticed(&self, node: PeerId, names: Vec<String>) {
-        let state = &mut *self.state.lock();
-        for name in names {
-            if let Some(table) = state.cache.get(&name) {
-                table.outdate_row(&node);
-            }
-            if state.directory.instances(&name) > 0 {
-                state.watchers.changed(&name.into());
-            }
-        }
-        self.next_revision();
+    /// The names that any node has not confirmed.
+    pub(crate) fn take_unconfirmed(&mut self) -> Vec<Arc<str>> {
+        self.queues.values_mut().flat_map(Queue::drain).collect()
     }
 }
