@@ -88,14 +88,20 @@ impl Knowledge {
 
     /// For reports: the missing nodes with their subscriptions, which are `None` if a node may have any. Pub/sub has the
     /// subscriptions of the members that have failed in this run, so those are left out once all had arrived.
+    ///
+    /// A member that is up may have any too, if its state is overdue.
     pub fn lost_subscribers(&self, now: Instant) -> impl Iterator<Item = (PeerId, Option<&Subscriptions>)> {
-        self.lost.iter().filter(move |(_, loss)| loss.is_missing(now)).filter_map(move |(node, loss)| {
+        let is_overdue = move |peer: &&PeerId| self.up.get(*peer).is_some_and(|contact| contact.since + STUCK <= now);
+        let overdue = self.arriving.keys().filter(is_overdue).map(|peer| (*peer, None));
+
+        let lost = self.lost.iter().filter(move |(_, loss)| loss.is_missing(now)).filter_map(move |(node, loss)| {
             match loss.source {
                 Source::Report => Some((*node, loss.subscriptions.as_ref())),
                 Source::Goodbye => None,
                 Source::Failure | Source::Memory | Source::Refusal => loss.counts_for_all(now).then_some((*node, None)),
             }
-        })
+        });
+        lost.chain(overdue)
     }
 
     /// For views of presence: whether a node that is lost or unsteady may have a name that `matters`. Unlike a lookup,

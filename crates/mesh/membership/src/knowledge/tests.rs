@@ -320,3 +320,14 @@ fn a_member_that_is_lost_before_its_state_arrives_may_have_any_name_while_it_is_
     node.wait(MISSING, &[1, 2]);
     assert!(!node.may_lack("rooms."));
 }
+
+#[test]
+fn a_member_whose_state_is_overdue_may_have_any_subscription() {
+    let Node { mut knowledge, now, .. } = Node::among(&[daemon()], false);
+    knowledge.came_up(id(2), daemon(), 5, now);
+    assert_eq!(knowledge.lost_subscribers(now).count(), 0);
+    assert_eq!(Vec::from_iter(knowledge.lost_subscribers(now + STUCK)), [(id(2), None)]);
+
+    knowledge.applied(|_| 5, Requests::default());
+    assert_eq!(knowledge.lost_subscribers(now + STUCK).count(), 0);
+}
