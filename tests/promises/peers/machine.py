@@ -115,10 +115,11 @@ class Machine:
     def poll(self) -> None:
         self.running = [running for running in self.running if running.poll()]
 
-    def members(self) -> set[str]:
+    def members(self, with_suspects: bool = False) -> set[str]:
         """The ids of the other nodes that the long-lived node sees as up."""
         if not self.role.is_daemon:
             return self.resident.members
 
         rows = map(json.loads, shell(*self.prefix, self.options.sinew, "peers", "--json").splitlines())
-        return {row["node"] for row in rows if row.get("state") == "up"}
+        states = {"up", "suspect"} if with_suspects else {"up"}
+        return {row["node"] for row in rows if row.get("state") in states}

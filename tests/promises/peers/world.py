@@ -160,13 +160,13 @@ class World:
         self.wait_for("the programs to settle", lambda: unsettled(self.residents))
         self.wait_for("the nodes to see each other", self.strangers)
 
-    def views(self) -> Iterator[tuple[Machine, set[str]]]:
+    def views(self, with_suspects: bool = False) -> Iterator[tuple[Machine, set[str]]]:
         # The daemons come last, because asking one takes a process.
         for machine in sorted(self.residents, key=lambda machine: machine.role.is_daemon):
-            yield machine, machine.members()
+            yield machine, machine.members(with_suspects)
 
     def who_sees(self, nodes: set[str]) -> list[str]:
-        for machine, members in self.views():
+        for machine, members in self.views(with_suspects=True):
             if seen := members & nodes:
                 return [f"{machine.role.name} still sees {self.history.peers.name_of(node)}" for node in seen]
 
