@@ -34,8 +34,7 @@ pub use crate::output_file::OutputFile;
 pub fn run(arguments: &[OsString]) -> Code {
     memory::use_small_pages();
     cli::secrets::refuse_misplaced(arguments);
-    let matches = cli::definition().try_get_matches_from(arguments);
-    let matches = matches.unwrap_or_else(|error| {
+    let matches = cli::parse_arguments(arguments).unwrap_or_else(|error| {
         let error = cli::habits::name_variable(cli::habits::advise(error, arguments), arguments);
         cli::secrets::exit_hiding(&error, arguments)
     });

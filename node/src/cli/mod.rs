@@ -21,9 +21,11 @@ mod values;
 #[cfg(test)]
 mod variables;
 
+use std::ffi::OsString;
+
 use clap::builder::FalseyValueParser;
 use clap::parser::ValueSource;
-use clap::{Arg, ArgAction, ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap::{Arg, ArgAction, ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
 
 pub(crate) use self::access::{
@@ -212,6 +214,41 @@ pub(crate) fn definition() -> clap::Command {
     with_variables(Cli::command())
 }
 
+/// Parses a command line, whose first word is the program's name.
+///
+/// Building the definitions of all commands would be half of the work of one `sinew pub`. So a command that scripts run
+/// often first gets a definition of its own. Help and errors always come from the complete one.
+pub(crate) fn parse_arguments(arguments: &[OsString]) -> Result<ArgMatches, clap::Error> {
+    let own = arguments.get(1).and_then(|word| definition_of(word.to_str()?));
+    match own.map(|definition| definition.try_get_matches_from(arguments)) {
+        Some(Ok(matches)) => Ok(matches),
+        _ => definition().try_get_matches_from(arguments),
+    }
+}
+
+type Augment = fn(clap::Command) -> clap::Command;
+
+const FREQUENT: [(&str, Augment); 8] = [
+    ("pub", Publish::augment_args),
+    ("sub", Subscribe::augment_args),
+    ("call", Call::augment_args),
+    ("healthcheck", AdminFlags::augment_args),
+    ("kv", KvCommand::augment_subcommands),
+    ("queue", QueueCommand::augment_subcommands),
+    ("stream", StreamCommand::augment_subcommands),
+    ("object", ObjectCommand::augment_subcommands),
+];
+
+/// The definition of a command line that has only this command, if it is a frequent one.
+fn definition_of(name: &str) -> Option<clap::Command> {
+    let (name, augment) = FREQUENT.into_iter().find(|(frequent, _)| *frequent == name)?;
+    let command = augment(clap::Command::new(name));
+    let has_subcommands = command.has_subcommands();
+
+    let root = Common::augment_args(clap::Command::new("sinew"));
+    Some(with_variables(root.subcommand(command.subcommand_required(has_subcommands))))
+}
+
 /// Gives each flag the variable `SINEW_<FLAG>`, unless it declares another or the configuration loader reads it.
 fn with_variables(command: clap::Command) -> clap::Command {
     let configures_node = command.get_arguments().any(|arg| arg.get_id() == "data_dir");
@@ -230,7 +267,7 @@ fn with_variables(command: clap::Command) -> clap::Command {
         if std::env::var(&variable).is_ok_and(|value| value.trim().is_empty()) {
             return arg;
         }
-        // clap wants a static string. A process builds the definition at most twice.
+        // clap wants a static string. A process builds only a few definitions.
         arg.env(&*variable.leak()).hide_env(true)
     };
     command.mut_args(add).mut_subcommands(with_variables)
@@ -251,6 +288,25 @@ mod tests {
     #[test]
     fn the_definition_is_sound() {
         definition().debug_assert();
+    }
+
+    #[test]
+    fn a_frequent_command_is_defined_alone_as_it_is_among_all() {
+        fn outline(command: &clap::Command) -> String {
+            let arguments: Vec<_> = command.get_arguments().collect();
+            let groups: Vec<_> = command.get_groups().collect();
+            let inner: Vec<_> = command.get_subcommands().map(|inner| (inner.get_name(), outline(inner))).collect();
+            format!("{} {arguments:?} {groups:?} {inner:?}", command.is_subcommand_required_set())
+        }
+
+        let all = definition();
+        for (name, _) in FREQUENT {
+            let alone = definition_of(name).unwrap();
+            assert_eq!(outline(alone.find_subcommand(name).unwrap()), outline(all.find_subcommand(name).unwrap()));
+            assert!(
+                alone.get_arguments().map(|it| format!("{it:?}")).eq(all.get_arguments().map(|it| format!("{it:?}")))
+            );
+        }
     }
 
     #[test]
