@@ -83,7 +83,7 @@ fn instance(given: &Bound<'_, PyAny>) -> PyResult<ServiceInstance> {
 
 fn calling(name: &str, call: impl Future<Output = Outcome> + Send + 'static) -> PyResult<Operation> {
     let name = name.to_owned();
-    Operation::new(call.map_err(move |failure| failure.calling(&name)))
+    Operation::moved_if_long(call.map_err(move |failure| failure.calling(&name)))
 }
 
 /// Gives the result, its mark and its headers. With `asks_subscribers` it also reaches NATS and MQTT responders.

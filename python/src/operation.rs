@@ -1,6 +1,7 @@
 //! Futures that Python polls, and the sockets that tell it when.
 
 use std::fmt;
+use std::future::poll_fn;
 use std::io::{Read, Write};
 use std::os::fd::{AsRawFd, RawFd};
 use std::os::unix::net::UnixStream;
@@ -47,6 +48,23 @@ impl Operation {
             Some(outcome) => Self::new(std::future::ready(outcome)),
             None => Self::spawned(work),
         }
+    }
+
+    /// Like [`Operation::new`], but moves the work into the runtime if it has to wait a second time. A large call waits
+    /// for each part of its argument and its result, and would wake Python each time.
+    pub(crate) fn moved_if_long(work: impl Future<Output = Outcome> + Send + 'static) -> PyResult<Self> {
+        let mut work = work.boxed();
+        let mut has_waited = false;
+        Self::new(async move {
+            let early = poll_fn(|cx| match work.poll_unpin(cx) {
+                Poll::Pending if !std::mem::replace(&mut has_waited, true) => Poll::Pending,
+                polled => Poll::Ready(polled),
+            });
+            match early.await {
+                Poll::Ready(outcome) => outcome,
+                Poll::Pending => AbortOnDropHandle::new(tokio::spawn(work)).await?,
+            }
+        })
     }
 
     /// Like [`Operation::spawned`], for work that is not cancel safe. It goes on if the wait for it is cancelled.
