@@ -30,6 +30,7 @@ def dumper(value: Any) -> Callable[[], Any] | None:
     return None
 
 
+@functools.lru_cache(maxsize=1024)
 def writer(kind: Any) -> Callable[[Any], bytes] | None:
     """Writes the JSON of a model or a struct in one step."""
     if hasattr(kind, "__struct_fields__"):

@@ -38,7 +38,7 @@ def plain(value: Any, forms: set[Mark]) -> Any:
 def by_library(value: Any, forms: set[Mark]) -> bytes | None:
     """The JSON of a model, a struct or a list of them, as its library writes it. `None` for any other value."""
     records = value if type(value) is list else [value]
-    kind = type(records[0])
+    kind: Any = type(records[0])
     write = _libraries.writer(kind)
     if write is None or any(type(record) is not kind for record in records):
         return None
