@@ -159,6 +159,7 @@ class Bucket(_Managed):
     delete = _blocks(_streams.Bucket.delete)
     purge = _blocks(_streams.Bucket.purge)
     entries = _blocks(_streams.Bucket.entries)
+    keys = _blocks(_streams.Bucket.keys)
     history = _blocks(_streams.Bucket.history)
     watch = _opens(_streams.Bucket.watch, _feed)
 

@@ -306,6 +306,10 @@ class Bucket(Managed):
         """The current values of the keys that match, sorted by key. With `stale`, it works without a leader."""
         return [_rows.entry(row) for row in await self._session.run((await self._open()).entries(pattern, stale))]
 
+    async def keys(self, pattern: str = ">") -> list[str]:
+        """The keys that match and have a value, sorted. Unlike `entries`, it reads no values."""
+        return await self._session.run((await self._open()).keys(pattern))
+
     async def history(self, key: str, *, stale: bool = False) -> list[Entry]:
         """The stored revisions of a key, oldest first. With `stale`, it works without a leader."""
         return [_rows.entry(row) for row in await self._session.run((await self._open()).history(key, stale))]

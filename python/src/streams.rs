@@ -338,6 +338,11 @@ impl Bucket {
         })
     }
 
+    fn keys(&self, pattern: String) -> PyResult<Operation> {
+        let bucket = self.0.get()?.clone();
+        Operation::new(async move { Ok(value(bucket.keys(&pattern).await?)) })
+    }
+
     fn history(&self, key: String, stale: bool) -> PyResult<Operation> {
         let bucket = self.0.get()?.clone();
         Operation::new(async move {

@@ -97,8 +97,10 @@ def test_a_bucket_compares_and_sets(sinew_client):
     assert raised.value.current == revision == config.get("lamp.7", stale=True).revision
     with config.watch("lamp.*") as changes:
         assert changes.next().text == "on" == config.entries()[0].text
+        assert (config.keys(), config.keys("door.*")) == (["lamp.7"], [])
         config.delete("lamp.7")
         assert changes.next().deleted
+        assert config.keys() == []
     assert [entry.deleted for entry in config.history("lamp.7")] == [False, True]
 
 

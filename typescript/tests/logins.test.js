@@ -294,6 +294,9 @@ test('the permission to read one topic is enough for its last messages, and for 
   assert.deepEqual(texts(await readLast(client, 'rooms.a', 5)), ['a', 'a']);
   await assert.rejects(readLast(client, 'rooms.b', 5), { code: 'denied' });
 
+  assert.deepEqual(await bucket(client, 'shared').keys('own.>'), ['own.a', 'own.b']);
+  await assert.rejects(bucket(client, 'shared').keys('other'), { code: 'denied' });
+
   const view = bucket(client, 'shared').view('own.>');
   await until(() => view.get().size === 2);
   await sinew('grant', 'cleaner', '--everything', '--yes');

@@ -199,8 +199,11 @@ test('a bucket keeps values, with compare-and-set and a history', async (t) => {
     ['door', 'lamp.7'],
   );
 
+  assert.deepEqual([await config.keys(), await config.keys('lamp.*')], [['door', 'lamp.7'], ['lamp.7']]);
+
   await config.delete('lamp.7');
   assert.equal(await config.get('lamp.7'), undefined);
+  assert.deepEqual(await config.keys(), ['door']);
   assert.deepEqual(
     (await config.history('lamp.7')).map(({ deleted }) => deleted),
     [false, false, true],

@@ -186,6 +186,11 @@ impl Network for LogNetwork {
         self.others.mesh.with_unsaved_key()
     }
 
+    fn features(&self, node: PeerId) -> Option<Features> {
+        let member = self.others.mesh.some_members(&[node], 1).pop().filter(|info| info.peer == node);
+        member.map(|info| Features(info.features))
+    }
+
     fn changes(&self) -> tokio::sync::watch::Receiver<()> {
         self.others.mesh.members_changed()
     }

@@ -160,6 +160,7 @@ async fn a_watch_sees_replaced_values_and_expiry() -> Result<()> {
         assert_eq!((entry.revision, &entry.value[..], entry.deleted), (revision, value.as_bytes(), value.is_empty()));
     }
     assert_eq!(bucket.get("lamp.7").await?, None);
+    assert_eq!((bucket.keys(">").await?, bucket.keys("lamp.*").await?), (vec!["other".to_owned()], vec![]));
     assert_eq!(bucket.entries(">").await?, Vec::from_iter(bucket.get_stale("other").await?));
     Ok(())
 }

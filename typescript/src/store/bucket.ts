@@ -1,8 +1,9 @@
 import { checkOptions, checkPattern, checkTopic } from '../check.js';
 import { type Client, connectionOf } from '../client.js';
 import type { Abortable, Lifetime } from '../core/feed.js';
-import { cancelled } from '../errors.js';
-import { ensure, ensureWritable } from './catalog.js';
+import { cancelled, hasCode } from '../errors.js';
+import type { RequestOf } from '../wire/streams.js';
+import { checkKind, describe, ensure, ensureWritable } from './catalog.js';
 import { Managed } from './managed.js';
 import { Entry, slotsOf } from './message.js';
 import { type Draft, keyDraft, keyTopic, store } from './parts.js';
@@ -46,6 +47,18 @@ export class Bucket extends Managed {
     return [...latest.values()].filter((entry) => !entry.deleted).sort((a, b) => (a.key < b.key ? -1 : 1));
   }
 
+  /** Returns the keys that match and have a value, sorted. Unlike `entries`, it reads no values. */
+  async keys(pattern = '>', options: Abortable = {}): Promise<string[]> {
+    checkOptions(options, ['signal']);
+    try {
+      return (await this.#listKeys(checkPattern(pattern), options.signal)).sort();
+    } catch (error) {
+      // The node or its replica is of 0.1.7. Any other cause makes this read fail too.
+      if (!hasCode(error, 'refused')) throw error;
+      return (await this.entries(pattern, options)).map((entry) => entry.key);
+    }
+  }
+
   /** Returns the stored revisions of a key, oldest first. The bucket's `keepLast` limits their number. */
   history(key: string, options: LookOptions = {}): Promise<Entry[]> {
     return this.#collect(key, false, options);
@@ -81,6 +94,28 @@ export class Bucket extends Managed {
 
     connection.checkUser(user);
     return store(this.session, draft, signal, ({ seq }) => seq);
+  }
+
+  async #listKeys(pattern: string, signal: AbortSignal | undefined): Promise<string[]> {
+    const { session, name } = this;
+    await this.#ensure(signal);
+    const info = await describe(session, { name }, session.within(signal), true);
+    checkKind(info, 'bucket');
+
+    const scope = { stream: name, streamId: info.id, topics: [keyTopic(name, pattern)], filtered: true };
+    const start = keyTopic(name, pattern).length - pattern.length;
+    const keys: string[] = [];
+    let after: RequestOf<'Keys'>['after'];
+    do {
+      const page = await session.ask('Topics', { type: 'Keys', ...scope, after }, session.within(signal));
+      for (const { topic } of page.topics) {
+        // The revisions of one key may span two pages.
+        const key = topic.slice(start);
+        if (key !== keys.at(-1)) keys.push(key);
+      }
+      after = page.after;
+    } while (after);
+    return keys;
   }
 
   #read(pattern: string, currentOnly: boolean, options: ReadOptions, onChecked?: Source['onChecked']): Reader<Entry> {

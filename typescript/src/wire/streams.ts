@@ -94,6 +94,8 @@ export const request = choice({
   Topics: [9, { ...scope, after: optional(place), through: u64, counted: bool }],
   Copies: [13, listing],
   Jobs: [15, { consumer, state: optional(jobState), from: seq64, max: u32 }],
+  Latest: [25, { ...scope, through: u64, max: u32, stale: bool }],
+  Keys: [26, { ...scope, after: optional(place) }],
 });
 
 export const streamLimit = named(['streams', 'consumers', 'keys', 'ids', 'clients', 'open writes', 'runs']);

@@ -88,7 +88,8 @@ impl Features {
     /// All that release 0.2.0 adds, for clients and between nodes: [`crate::call::Request::hides_failures`], a cache
     /// of results that keeps logins apart, [`crate::Control::Storing`], [`crate::Control::Paused`], the
     /// [marks of items](crate::call::DataFlags::mark), [versions and weights](crate::rollout),
-    /// [inquiries](crate::call::Inquiry), [`crate::call::GatheredItem::instance`], and format 9 of the log.
+    /// [inquiries](crate::call::Inquiry), [`crate::call::GatheredItem::instance`],
+    /// [`crate::stream::Request::Latest`], [`crate::stream::Request::Keys`], and format 9 of the log.
     pub const RELEASE_0_2_0: Self = Self(1 << 57);
 
     /// The client answers no request that its subscriptions get. Not among [`Features::OURS`].

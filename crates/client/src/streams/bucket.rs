@@ -8,7 +8,9 @@ use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, StreamExt};
 use sinew_topic::validate_topic;
 use sinew_wire::Mark;
-use sinew_wire::stream::{Fetch, Rejection, Request, Start, StreamConfig, StreamInfo, StreamKind, check_name};
+use sinew_wire::stream::{
+    Fetch, Rejection, Request, Response, Start, StreamConfig, StreamInfo, StreamKind, check_name,
+};
 
 use super::error::StreamError;
 use super::manage::check_kind;
@@ -16,6 +18,7 @@ use super::message::{StoredMessage, Unread};
 use super::publish::{StoreOptions, long_millis};
 use super::reader::{ReadEvent, Reader, first_fetch};
 use super::scope::scope_of;
+use super::staleness::check_copy;
 use crate::client::Client;
 use crate::publisher::marked_entry;
 
@@ -75,7 +78,7 @@ pub struct Entry {
 impl Entry {
     fn of(message: &StoredMessage) -> Self {
         Self {
-            key: message.topic().splitn(3, '.').last().unwrap_or_default().to_owned(),
+            key: key_of(message.topic()),
             value: message.payload().clone(),
             revision: message.seq(),
             time: message.time(),
@@ -83,6 +86,10 @@ impl Entry {
             mark: Mark::of(message.headers()),
         }
     }
+}
+
+fn key_of(topic: &str) -> String {
+    topic.splitn(3, '.').last().unwrap_or_default().to_owned()
 }
 
 impl Client {
@@ -167,9 +174,30 @@ impl Bucket {
     ///
     /// # Errors
     /// Those of [`Bucket::watch`], or no leader answers in time.
-    #[doc(alias = "keys", alias = "list")]
+    #[doc(alias = "list")]
     pub async fn entries(&self, pattern: &str) -> Result<Vec<Entry>, StreamError> {
         self.values(self.client.current_info(&self.name).await?, pattern).await
+    }
+
+    /// The keys that match `pattern` and have a value, sorted. Unlike [`Bucket::entries`], it reads no values.
+    ///
+    /// # Errors
+    /// Those of [`Bucket::entries`].
+    pub async fn keys(&self, pattern: &str) -> Result<Vec<String>, StreamError> {
+        let info = self.client.current_info(&self.name).await?;
+        check_kind(&info, StreamKind::Bucket)?;
+
+        match self.list_keys(&info, pattern).await {
+            // The node or its replica is of 0.1.7. Any other cause makes this read fail too.
+            Err(StreamError::Rejected(Rejection::Store(_))) => {
+                Ok(self.values(info, pattern).await?.into_iter().map(|entry| entry.key).collect())
+            }
+            Ok(keys) => {
+                check_copy(self.client.shared(), &self.name).await;
+                Ok(keys)
+            }
+            failed => failed,
+        }
     }
 
     /// Like [`Bucket::entries`], but possibly outdated if no leader answers. That counts in [`Client::stale_reads`].
@@ -194,6 +222,24 @@ impl Bucket {
     /// Those of [`Bucket::watch`].
     pub async fn history_stale(&self, key: &str) -> Result<Vec<Entry>, StreamError> {
         self.open(self.client.stream_info(&self.name).await?, key, false, true).await?.until_caught_up().await
+    }
+
+    async fn list_keys(&self, info: &StreamInfo, pattern: &str) -> Result<Vec<String>, StreamError> {
+        let scope = scope_of(info, &[format!("$kv.{}.{pattern}", self.name)]);
+        let (mut keys, mut after) = (Vec::new(), None);
+        loop {
+            let request = Request::Keys(scope.clone(), after);
+            let (Response::Topics(rows, next), _) = self.client.shared().ask(&request).await? else {
+                return Err(StreamError::Protocol);
+            };
+            keys.extend(rows.iter().map(|row| key_of(&row.topic)));
+            if next.is_none() {
+                // The revisions of one key may span two pages.
+                keys.dedup();
+                return Ok(keys);
+            }
+            after = next;
+        }
     }
 
     async fn values(&self, info: StreamInfo, pattern: &str) -> Result<Vec<Entry>, StreamError> {

@@ -145,6 +145,11 @@ impl Log {
         self.shared.network.as_deref()
     }
 
+    /// The features of a member, or none if its record is not known.
+    pub(crate) fn features_of(&self, node: PeerId) -> sinew_wire::Features {
+        self.network().and_then(|network| network.features(node)).unwrap_or_default()
+    }
+
     /// Whether this node has bootstrap addresses or an invite.
     pub(crate) fn has_inviters(&self) -> bool {
         self.network().is_some_and(|network| !network.inviters().is_empty())

@@ -44,6 +44,7 @@ mod index;
 mod item;
 mod jobs;
 mod key;
+mod latest;
 mod leaf_time;
 mod lease_notes;
 mod leases;

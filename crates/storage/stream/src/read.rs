@@ -101,11 +101,11 @@ impl State {
     /// Selects a reader's next page. It includes live messages that were just replaced or acknowledged.
     /// The tables no longer refer to those, so the log may have deleted their bytes.
     pub fn fetch(&self, fetch: &Fetch) -> Result<Selection, Rejection> {
-        self.fetch_up_to(fetch, PAGE_BYTES)
+        self.fetch_up_to(fetch, PAGE_BYTES, usize::MAX)
     }
 
-    /// Like [`fetch`](Self::fetch), but the page has at most `max_bytes`, or one run.
-    pub fn fetch_up_to(&self, fetch: &Fetch, max_bytes: usize) -> Result<Selection, Rejection> {
+    /// Like [`fetch`](Self::fetch), but the page has at most `max_bytes` and `max_runs`, or one run.
+    pub fn fetch_up_to(&self, fetch: &Fetch, max_bytes: usize, max_runs: usize) -> Result<Selection, Rejection> {
         let mut page = Page { next: fetch.from.max(1), at_end: true, ..Page::default() };
         if fetch.stream_id > self.last_id {
             // This replica has not applied the stream's creation yet.
@@ -132,7 +132,9 @@ impl State {
             let run = runs.next();
             let first = run.as_ref().map_or(stream.last_seq + 1, Run::first).max(page.next);
             let missed = missed_between(page.next, first, stream.trimmed + 1, first_live);
-            if !pieces.is_empty() && (missed > 0 || bytes + run.as_ref().map_or(0, Run::response_bytes) > max_bytes) {
+            let is_full =
+                run.as_ref().is_some_and(|run| pieces.len() >= max_runs || bytes + run.response_bytes() > max_bytes);
+            if !pieces.is_empty() && (missed > 0 || is_full || bytes > max_bytes) {
                 break;
             }
             page.missed += missed;

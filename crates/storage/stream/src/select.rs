@@ -67,6 +67,18 @@ impl State {
             }
         }
     }
+
+    /// One page of the keys of a bucket that have a value.
+    pub fn keys(&self, scope: &Scope, after: Option<(String, u64)>) -> Result<Response, Rejection> {
+        let stream = self.with_id_and_name(scope.stream_id, &scope.stream)?;
+        let mut page = self.topics(scope, &TopicQuery { after, through: u64::MAX, counted: false })?;
+        if let Response::Topics(rows, _) = &mut page
+            && stream.index.markers > 0
+        {
+            rows.retain(|row| stream.current(&row.topic, &*self.common.tables).is_some());
+        }
+        Ok(page)
+    }
 }
 
 /// A page of topics in the making.

@@ -56,7 +56,8 @@ impl State {
             current_only: false,
             wait: false,
         };
-        let selection = self.fetch_up_to(&fetch, if expected.problem.is_some() { 0 } else { PAGE_BYTES }).ok()?;
+        let selection =
+            self.fetch_up_to(&fetch, if expected.problem.is_some() { 0 } else { PAGE_BYTES }, usize::MAX).ok()?;
         Some((SourcePage { stream_id, version: fed.version, source, expected, next, runs: Vec::new() }, selection))
     }
 

@@ -54,8 +54,8 @@ pub use lease::{JETSTREAM_WORKERS, is_job_of};
 pub use owner::{OwnerKind, ScheduleOwner};
 pub use replies::Replies;
 pub use request::{
-    Append, ConsumerRef, Fetch, JobQuery, List, Operation, Part, Pull, Purge, Request, Scan, Scope, Sequence, Series,
-    TopicQuery, Transaction, Verdict, Which,
+    Append, ConsumerRef, Fetch, JobQuery, Latest, List, Operation, Part, Pull, Purge, Request, Scan, Scope, Sequence,
+    Series, TopicQuery, Transaction, Verdict, Which,
 };
 pub use response::{
     Appended, Committed, ConsumerInfo, CopyHealth, CopyInfo, Label, Page, Response, SkipReason, Skipped, StoredRun,

@@ -141,7 +141,7 @@ impl Disk {
             current_only: false,
             wait: false,
         };
-        let mut selection = self.state.fetch_up_to(&fetch, max_bytes).unwrap();
+        let mut selection = self.state.fetch_up_to(&fetch, max_bytes, usize::MAX).unwrap();
 
         let mut entries = Vec::new();
         for piece in &selection.pieces {

@@ -31,6 +31,8 @@ impl<'a> Gate<'a> {
             Request::Select(scope, Which::Numbers(_)) => self.on_scope(Row::Get, scope),
             Request::Select(scope, Which::Last(_)) => self.on_scope(Row::Read, scope),
             Request::Topics(scope, _) => self.on_scope(Row::ListTopics, scope),
+            Request::Latest(latest) => self.on_scope(Row::Read, &latest.scope),
+            Request::Keys(scope, _) => self.on_scope(Row::Read, scope),
             Request::Scan(scan) => self.on_scope(Row::Read, &scan.scope),
             Request::Pull(pull) => self.on_consumer(Row::Consume, &pull.consumer),
             Request::Jobs(query) => {

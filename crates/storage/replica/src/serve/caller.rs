@@ -33,6 +33,25 @@ pub struct Caller {
     pub(super) is_jetstream: bool,
 }
 
+/// A limit that the request itself cannot express.
+#[derive(Debug, Clone, Copy)]
+enum Bound {
+    None,
+    WaitMs(u32),
+    Runs(u32),
+}
+
+impl Bound {
+    fn errand(self, request: Request) -> Errand {
+        match (request, self) {
+            (Request::Pull(pull), Self::WaitMs(wait_ms)) => Errand::Take(pull, wait_ms),
+            (Request::Pull(pull), _) => Errand::Propose(Item::Pull(pull)),
+            (Request::Fetch(fetch), Self::Runs(runs)) => Errand::FetchFew(fetch, runs),
+            (read, _) => Errand::Read(read),
+        }
+    }
+}
+
 impl Caller {
     /// For a client of JetStream, whose connection checks the very subjects that it uses against the denies for `$JS.`.
     #[must_use]
@@ -43,18 +62,23 @@ impl Caller {
     /// Reads, pulls or prepares the log. Returns the response and its entries. Cancel safe; after cancelling a pull,
     /// [release](Self::release) its worker.
     pub async fn ask(&self, request: &Request) -> Result<(Response, Bytes), Rejection> {
-        self.ask_with(request, None).await
+        self.ask_with(request, Bound::None).await
     }
 
     /// Like a pull, but it waits at most `wait_ms`, and its response has counts. A pull of no messages ends the wait.
     pub async fn take(&self, pull: Pull, wait_ms: u32) -> Result<(Response, Bytes), Rejection> {
-        self.ask_with(&Request::Pull(pull), Some(wait_ms)).await
+        self.ask_with(&Request::Pull(pull), Bound::WaitMs(wait_ms)).await
     }
 
-    async fn ask_with(&self, request: &Request, wait_ms: Option<u32>) -> Result<(Response, Bytes), Rejection> {
+    /// Like a fetch, but the store reads at most this many runs. A replica of 0.1.7 returns a whole page.
+    pub(super) async fn fetch_few(&self, fetch: Fetch, runs: u32) -> Result<(Response, Bytes), Rejection> {
+        self.ask_with(&Request::Fetch(fetch), Bound::Runs(runs)).await
+    }
+
+    async fn ask_with(&self, request: &Request, bound: Bound) -> Result<(Response, Bytes), Rejection> {
         let mut request = Cow::Borrowed(request);
         loop {
-            let mut answer = self.answer(&request, wait_ms).await?;
+            let mut answer = self.answer(&request, bound).await?;
             match filter_answer(&self.permit, &request, &mut answer)? {
                 Some(further) => request = Cow::Owned(further),
                 None => return Ok((accepted(answer.response)?, answer.entries)),
@@ -62,7 +86,7 @@ impl Caller {
         }
     }
 
-    async fn answer(&self, request: &Request, wait_ms: Option<u32>) -> Result<Answer, Rejection> {
+    async fn answer(&self, request: &Request, bound: Bound) -> Result<Answer, Rejection> {
         self.gate().request(request)?;
         let generation = self.permit.generation();
         let answer = match request.clone() {
@@ -70,11 +94,7 @@ impl Caller {
                 // Boxed, so that a read does not pay for its size.
                 Box::pin(lookups::prepare(&self.context, &self.permit, replicas, &without)).await?
             }
-            Request::Pull(pull) => match wait_ms {
-                Some(wait_ms) => self.send(Errand::Take(pull, wait_ms), Bytes::new()).await,
-                None => self.send(Errand::Propose(Item::Pull(pull)), Bytes::new()).await,
-            },
-            read => self.send(Errand::Read(read), Bytes::new()).await,
+            read => self.send(bound.errand(read), Bytes::new()).await,
         };
         if self.permit.generation() != generation {
             self.gate().request(request)?;

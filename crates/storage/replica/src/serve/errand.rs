@@ -4,6 +4,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use serde::{Deserialize, Serialize};
 use sinew_stream::{ClientId, Item};
+use sinew_wire::Features;
 use sinew_wire::stream::{ConsumerRef, Counts, Fetch, List, Operation, Pull, Rejection, Request, Response};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
@@ -54,9 +55,25 @@ pub(super) enum Errand {
     LastSession(ClientId),
     /// A fetch whose runs [show their marks](sinew_stream::Selection::show_marks). No request of a client leads to it.
     FetchMarked(Fetch),
+    /// A fetch of at most this many runs.
+    FetchFew(Fetch, u32),
 }
 
 impl Errand {
+    /// The errand to send in its place to a replica with these features.
+    pub(super) fn for_peer(self, features: impl FnOnce() -> Features) -> Result<Self, Rejection> {
+        Ok(match self {
+            Self::FetchFew(fetch, runs) => match features().contains(Features::RELEASE_0_2_0) {
+                true => Self::FetchFew(fetch, runs),
+                false => Self::Read(Request::Fetch(fetch)),
+            },
+            Self::Read(request @ (Request::Latest(_) | Request::Keys(..))) => {
+                Self::Read(request.for_peer(features())?.into_owned())
+            }
+            other => other,
+        })
+    }
+
     /// The consumer that it uses.
     pub(super) fn consumer(&self) -> Option<&ConsumerRef> {
         let consumer = match self {
@@ -83,6 +100,7 @@ impl Errand {
             | Self::Ages { .. }
             | Self::LastSession(_)
             | Self::FetchMarked(_)
+            | Self::FetchFew(..)
             | Self::Sources { .. }
             | Self::Subjects(_)
             | Self::KnownTopics { .. }

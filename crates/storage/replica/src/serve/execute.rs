@@ -105,6 +105,7 @@ impl Executor {
             }
             Errand::Read(request) => return reply.spawn(self.read(request)),
             Errand::FetchMarked(fetch) => return reply.spawn(Arc::clone(&self.local).fetch_marked(fetch)),
+            Errand::FetchFew(fetch, runs) => return reply.spawn(Arc::clone(&self.local).fetch_few(fetch, runs)),
             Errand::Catalog { known, offset } => {
                 return reply.spawn(Arc::clone(&self.local).catalog(known, offset));
             }

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use sinew_stream::{Calendar, ClientId, MARKS_FORMAT, Piece, Selection};
 use sinew_wire::codec;
 use sinew_wire::stream::{
-    CatalogPage, Fetch, List, PAGE_BYTES, Page, Rejection, Request, Response, Scan, ScheduleOwner, SchedulePage, Scope,
-    Start, Which,
+    CatalogPage, Fetch, Latest, List, PAGE_BYTES, Page, Rejection, Request, Response, Scan, ScheduleOwner,
+    SchedulePage, Scope, Start, Which,
 };
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -29,6 +29,7 @@ pub(super) const fn may_be_stale(request: &Request) -> bool {
             | Request::List(List { stale: true, .. })
             | Request::Copies(List { stale: true, .. })
             | Request::History(List { stale: true, .. })
+            | Request::Latest(Latest { stale: true, .. })
             | Request::Scan(Scan { wait_ms: 1.., .. })
     )
 }
@@ -45,13 +46,15 @@ impl Local {
             self.log.read_index().await?;
         }
         match request {
-            Request::Fetch(fetch) => self.fetch(fetch).await,
+            Request::Fetch(fetch) => self.fetch(fetch, None).await,
             Request::Get { topic, .. } => self.get(&topic).await,
             Request::List(list) => self.state.read().list(&list).map(Answer::from),
             Request::Copies(list) => self.state.read().copies(&list).map(Answer::from),
             Request::Consumers { stream, after } => self.state.read().list_consumers(&stream, &after).map(Answer::from),
             Request::Select(scope, which) => self.load_selected(&scope, &which).await,
             Request::Topics(scope, query) => self.checked(|state| state.topics(&scope, &query)).map(Answer::from),
+            Request::Latest(latest) => Ok(self.load(self.checked(|state| state.latest(&latest))?).await?),
+            Request::Keys(scope, after) => self.checked(|state| state.keys(&scope, after)).map(Answer::from),
             Request::StreamDetails { list, gaps } => {
                 self.checked(|state| state.stream_details(&list, gaps)).map(Answer::from)
             }
@@ -179,7 +182,7 @@ impl Local {
     ) -> Result<Answer, Rejection> {
         loop {
             self.check_replica()?;
-            let answer = self.fetch(fetch.clone()).await?;
+            let answer = self.fetch(fetch.clone(), None).await?;
             let Response::Page(Page { next, at_end: false, .. }) = answer.response else { return Ok(answer) };
 
             // Pages that wait for a slow link hold read slots, and must leave half of them to the other readers.
@@ -196,12 +199,19 @@ impl Local {
         }
     }
 
-    async fn fetch(self: &Arc<Self>, mut fetch: Fetch) -> Result<Answer, Rejection> {
+    /// One page for a reader that wants only a few runs. Nothing is read ahead for it.
+    pub(super) async fn fetch_few(self: Arc<Self>, fetch: Fetch, max_runs: u32) -> Result<Answer, Rejection> {
+        self.check_replica()?;
+        self.fetch(fetch, Some(max_runs as usize)).await
+    }
+
+    async fn fetch(self: &Arc<Self>, mut fetch: Fetch, max_runs: Option<usize>) -> Result<Answer, Rejection> {
         let (mut changes, deadline) = (self.changes(fetch.stream_id), Instant::now() + POLL_TIME);
-        let max_bytes = self.page_bytes(&fetch);
-        let continues = max_bytes == PAGE_BYTES;
+        let max_bytes = if max_runs.is_some() { PAGE_BYTES } else { self.page_bytes(&fetch) };
+        let continues = max_bytes == PAGE_BYTES && max_runs.is_none();
         loop {
-            let selection = self.checked(|state| state.fetch_up_to(&fetch, max_bytes))?;
+            let selection =
+                self.checked(|state| state.fetch_up_to(&fetch, max_bytes, max_runs.unwrap_or(usize::MAX)))?;
             let page = &selection.page;
             let catches_up = (fetch.from..page.next).contains(&fetch.live_after);
             let has_gap = page.missed_on_resuming(&fetch.stream) != Ok(0);
@@ -230,7 +240,7 @@ impl Local {
     pub(super) async fn fetch_marked(self: Arc<Self>, fetch: Fetch) -> Result<Answer, Rejection> {
         self.check_replica()?;
         let max_bytes = self.page_bytes(&fetch);
-        let mut selection = self.checked(|state| state.fetch_up_to(&fetch, max_bytes))?;
+        let mut selection = self.checked(|state| state.fetch_up_to(&fetch, max_bytes, usize::MAX))?;
         self.read_ahead.note_page_end(fetch.stream_id, selection.page.next);
         selection.show_marks();
 

@@ -105,7 +105,7 @@ impl Router {
                 (local.is_leading(), Target::Leader)
             }
             Errand::Read(request) if may_be_stale(request) => (local.has_replica(), Target::AnyReplica),
-            Errand::FetchMarked(_) => (local.has_replica(), Target::AnyReplica),
+            Errand::FetchMarked(_) | Errand::FetchFew(..) => (local.has_replica(), Target::AnyReplica),
             Errand::KnownTopics { .. } | Errand::KnownRows { .. } => (true, Target::AnyReplica),
             Errand::Read(_)
             | Errand::Catalog { .. }
@@ -227,6 +227,13 @@ impl Forwarder {
                     reply.send(rejection);
                     continue;
                 }
+                let errand = match errand.for_peer(|| self.local.log.features_of(peer)) {
+                    Ok(errand) => errand,
+                    Err(rejection) => {
+                        reply.send(rejection);
+                        continue;
+                    }
+                };
                 if open.lock().len() >= MAX_CHANNEL_ERRANDS {
                     defer(&self.local, reply);
                     continue;

@@ -560,6 +560,8 @@ fn still_allowed(permit: &Permit, open: &Open) -> Result<(), Rejection> {
             | Request::Get { .. }
             | Request::Select(..)
             | Request::Topics(..)
+            | Request::Latest(_)
+            | Request::Keys(..)
             | Request::Scan(_)
             | Request::Jobs(_)
     );

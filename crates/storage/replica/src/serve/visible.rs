@@ -37,16 +37,20 @@ pub(super) fn filter_answer(
                 topics.all(|topic| may_get(topic)).then(|| allowed.extend_from_slice(&entries)).is_some()
             });
             answer.entries = allowed.freeze();
-            if let (Request::Select(_, Which::Last(_)), Some(hidden), []) = (request, found, page.runs.as_slice()) {
+            let is_search = matches!(request, Request::Select(_, Which::Last(_)) | Request::Latest(_));
+            if let Some(hidden) = found.filter(|_| is_search && page.at_end && page.runs.is_empty()) {
                 (page.next, page.at_end) = (hidden.saturating_sub(1), hidden <= 1);
             }
         }
-        (Response::Topics(rows, next), Request::Topics(scope, query)) => {
+        (Response::Topics(rows, next), Request::Topics(scope, _) | Request::Keys(scope, _)) => {
             rows.retain(|row| may_get(&row.topic));
             if let Some(hidden) = next.take_if(|(topic, _)| !may_get(topic)) {
                 let Some(last) = rows.last() else {
-                    let query = TopicQuery { after: Some(hidden), ..*query };
-                    return Ok(Some(Request::Topics(scope.clone(), query)));
+                    let (scope, after) = (scope.clone(), Some(hidden));
+                    return Ok(Some(match request {
+                        Request::Topics(_, query) => Request::Topics(scope, TopicQuery { after, ..*query }),
+                        _ => Request::Keys(scope, after),
+                    }));
                 };
                 *next = Some((last.topic.clone(), u64::MAX));
             }

@@ -10,6 +10,7 @@ mod formats;
 mod imports;
 mod jobs;
 mod large;
+mod latest;
 mod leases;
 mod marks;
 mod model;

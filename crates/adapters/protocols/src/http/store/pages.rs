@@ -1,13 +1,12 @@
 //! Pages of a stream's messages, forwards or backwards.
 
-use std::collections::VecDeque;
 use std::time::Duration;
 
 use axum::response::Response;
 use serde_json::{Value, json};
 use sinew_replica::serve::{Found, StoreClient, StoredMessage};
-use sinew_wire::stream::{Fetch, Rejection, Start, StreamInfo, check_position};
-use tokio::time::{Instant, timeout_at};
+use sinew_wire::stream::{Fetch, Latest, Rejection, Scope, Start, StreamInfo, check_position};
+use tokio::time::Instant;
 
 use super::stale::{confirmed, listing};
 use super::stored;
@@ -93,7 +92,7 @@ pub(super) async fn messages(
     let is_stale = store.is_stale(&info).await;
     let ((rows, next), has_gap) = match start {
         Some(_) => forwards(store, fetch, shape, |_| true).await?,
-        None => (backwards(store, &fetch, before.unwrap_or(u64::MAX), shape).await?, false),
+        None => (backwards(store, &fetch, info.is_stale, before.unwrap_or(u64::MAX), shape).await?, false),
     };
 
     let mut page = json!({ "messages": shown(rows), "next": next });
@@ -115,8 +114,10 @@ pub(super) async fn forwards(
 ) -> Result<(Rows, bool), Rejection> {
     let mut has_gap = false;
     let (mut rows, mut bytes, deadline) = (Vec::new(), 0, Instant::now() + SEARCH_TIME);
+    // One more than the limit tells where the next page starts.
+    let mut wanted = u32::try_from(shape.limit).unwrap_or(u32::MAX).saturating_add(1);
     loop {
-        let Found { messages, page, .. } = store.fetch(&fetch).await?;
+        let Found { messages, page, .. } = store.fetch_few(&fetch, wanted).await?;
         has_gap |= page.missed_on_resuming(&fetch.stream) != Ok(0);
         for message in messages.iter().filter(|message| keep(message)) {
             if rows.len() >= shape.limit || bytes >= PAGE_BYTES {
@@ -132,66 +133,40 @@ pub(super) async fn forwards(
         } else if Instant::now() >= deadline && (!rows.is_empty() || !page.at_end) {
             return Ok(((rows, Some(page.next)), has_gap));
         }
+        // The client may not see most of the messages.
+        wanted = wanted.saturating_mul(2);
         (fetch.from, fetch.wait) = (page.next, page.at_end);
     }
 }
 
-/// The newest messages before a sequence number, newest first. The log reads only forwards, so this reads stretches
-/// that lie further and further back.
+/// The newest messages of `fetch` before a sequence number, newest first. With `stale`, it needs no leader.
 pub(super) async fn backwards(
     store: &StoreClient,
     fetch: &Fetch,
+    stale: bool,
     before: u64,
     shape: Shape,
 ) -> Result<Rows, Rejection> {
-    let (first, deadline) = (fetch.from, Instant::now() + SEARCH_TIME);
-    let (mut rows, mut end, mut length) =
-        (Vec::new(), before.min(fetch.live_after.saturating_add(1)), shape.limit as u64);
-    let mut is_first = true;
+    let Fetch { stream, stream_id, topics, filtered, from: first, live_after: last, .. } = fetch.clone();
+    let scope = Scope { stream, stream_id, topics, filtered };
+    let mut latest = Latest { scope, through: before.saturating_sub(1).min(last), max: 0, stale };
+    let (mut rows, mut bytes, deadline) = (Vec::new(), 0, Instant::now() + SEARCH_TIME);
     loop {
-        let (start, room) = (end.saturating_sub(length).max(first).min(end), shape.limit - rows.len());
-        let bytes = PAGE_BYTES.saturating_sub(rows.iter().map(|row: &Row| row.bytes).sum());
-        let reading = stretch(store, Fetch { from: start, ..fetch.clone() }, end, (room, bytes), shape);
-        let (found, is_cut) = match std::mem::take(&mut is_first) {
-            true => reading.await?,
-            false => match timeout_at(deadline, reading).await {
-                Ok(read) => read?,
-                Err(_) => return Ok((rows, Some(end))),
-            },
-        };
-        end = found.front().filter(|_| is_cut).map_or(start, |oldest| oldest.seq);
-        rows.extend(found.into_iter().rev());
-        if end <= first || is_cut || rows.len() >= shape.limit {
-            return Ok((rows, (end > first).then_some(end)));
-        }
-        length = length.saturating_mul(4);
-    }
-}
-
-/// The last messages before `end` that fit the room, and whether earlier ones did not.
-async fn stretch(
-    store: &StoreClient,
-    mut fetch: Fetch,
-    end: u64,
-    (room, room_bytes): (usize, usize),
-    shape: Shape,
-) -> Result<(VecDeque<Row>, bool), Rejection> {
-    let (mut rows, mut bytes, mut is_cut) = (VecDeque::new(), 0, false);
-    loop {
-        let Found { mut messages, page, .. } = store.fetch(&fetch).await?;
-        messages.retain(|message| message.seq < end);
-        is_cut |= messages.len() > room;
-        for message in &messages[messages.len().saturating_sub(room)..] {
-            let row = shape.row(message);
+        latest.max = u32::try_from(shape.limit - rows.len()).unwrap_or(u32::MAX);
+        let (messages, through) = store.latest(&latest).await?;
+        for row in messages.iter().rev().map(|message| shape.row(message)) {
             bytes += row.bytes;
-            rows.push_back(row);
-            while rows.len() > room || rows.len() > 1 && bytes > room_bytes {
-                (bytes, is_cut) = (bytes - rows.pop_front().map_or(0, |row| row.bytes), true);
+            if bytes > PAGE_BYTES && !rows.is_empty() {
+                return Ok((rows, Some(row.seq + 1)));
             }
+            rows.push(row);
         }
-        if page.next >= end {
-            return Ok((rows, is_cut));
+
+        if through < first.max(1) {
+            return Ok((rows, None));
+        } else if rows.len() >= shape.limit || Instant::now() >= deadline {
+            return Ok((rows, Some(through + 1)));
         }
-        (fetch.from, fetch.wait) = (page.next, page.at_end);
+        latest.through = through;
     }
 }

@@ -167,6 +167,8 @@ fn reads() -> Vec<Value> {
         json!({ "Select": [scope(), { "Last": u64::MAX }] }),
         json!({ "Topics": [scope(), { "after": null, "through": 50, "counted": false }] }),
         json!({ "Topics": [scope(), { "after": ["orders.new", 41], "through": 50, "counted": true }] }),
+        json!({ "Latest": { "scope": scope(), "through": 50, "max": 20, "stale": true } }),
+        json!({ "Keys": [scope(), ["orders.new", 41]] }),
         json!({ "Jobs": { "consumer": consumer(), "state": "Retrying", "from": 41, "max": 100 } }),
         json!({ "Requeue": { "stream_id": WIDE, "seq": 41 } }),
         json!({ "Republish": { "stream_id": WIDE, "seq": 41 } }),

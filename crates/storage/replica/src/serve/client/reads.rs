@@ -6,7 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use sinew_access::Verb;
 use sinew_wire::stream::{
-    ConsumerRef, Counts, Fetch, MAX_PATTERNS, Page, Pull, Rejection, Request, Response, Scan, Scope, Start, Which,
+    ConsumerRef, Counts, Fetch, Latest, MAX_PATTERNS, Page, Pull, Rejection, Request, Response, Scan, Scope, Start,
+    Which,
 };
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -14,11 +15,31 @@ use tokio_util::sync::CancellationToken;
 use super::cursor::Incarnation;
 use super::message::{Found, StoredMessage};
 use super::requests::{Answer, PAUSE, StoreClient, may_pass, unexpected};
+use crate::serve::local::POLL_TIME;
 
 impl StoreClient {
     /// A reader's next page.
     pub async fn fetch(&self, fetch: &Fetch) -> Result<Found, Rejection> {
         found(self.ask(Request::Fetch(fetch.clone())).await)
+    }
+
+    /// Like [`Self::fetch`], for a reader that wants only about this many messages. The page may have more.
+    pub async fn fetch_few(&self, fetch: &Fetch, messages: u32) -> Result<Found, Rejection> {
+        let wait = if fetch.wait { POLL_TIME } else { Duration::ZERO };
+        found(self.repeat(wait, || self.caller.fetch_few(fetch.clone(), messages)).await)
+    }
+
+    /// Some of the last messages, oldest first, and the `through` for those before them. That is 0 if there are none.
+    pub async fn latest(&self, latest: &Latest) -> Result<(Vec<StoredMessage>, u64), Rejection> {
+        let Found { messages, page, .. } = found(self.ask(Request::Latest(latest.clone())).await)?;
+        let through = match messages.first() {
+            _ if !page.at_end => page.next,
+            Some(only) => only.seq.saturating_sub(1),
+            // It was removed between its selection and the read.
+            None if page.missed > 0 => latest.through,
+            None => 0,
+        };
+        Ok((messages, through))
     }
 
     /// Like [`Self::fetch`], for the node itself: it checks no permission, and each message tells its
