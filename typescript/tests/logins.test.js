@@ -297,6 +297,13 @@ test('the permission to read one topic is enough for its last messages, and for 
   assert.deepEqual(await bucket(client, 'shared').keys('own.>'), ['own.a', 'own.b']);
   await assert.rejects(bucket(client, 'shared').keys('other'), { code: 'denied' });
 
+  // What is denied within a wider permission is left out.
+  const wide = ['--read=rooms.>', '--read=$kv.shared.>', '--deny=read=rooms.b', '--deny=read=$kv.shared.own.a'];
+  const { secret } = JSON.parse(await sinew('grant', 'wide', '--secret', ...wide, '--yes', '--json'));
+  const other = open(t, node, { user: 'wide', password: secret });
+  assert.deepEqual(texts(await readLast(other, 'rooms.*', 2)), ['a', 'a']);
+  assert.deepEqual(await bucket(other, 'shared').keys(), ['other', 'own.b']);
+
   const view = bucket(client, 'shared').view('own.>');
   await until(() => view.get().size === 2);
   await sinew('grant', 'cleaner', '--everything', '--yes');
