@@ -1,0 +1,1 @@
+"""The rows of benches/breadth, and the Python programs that they run."""
