@@ -74,6 +74,9 @@ class Host:
     def set_plugged(self, is_plugged: bool) -> None:
         """The host keeps its interface and its address."""
         self.outside.ip(f"link set {self.port} {'master switch' if is_plugged else 'nomaster'}")
+        if is_plugged:
+            # The switch would copy the packets for an unplugged host to all others, and they would count there.
+            self.outside.ip(f"link set {self.port} type bridge_slave flood off")
 
 
 class Network:
