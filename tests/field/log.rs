@@ -19,7 +19,7 @@ use crate::runner::variable;
 const UNOPTIMISED: &str = "sinew_node::optimisation";
 
 /// Logs each member that goes down. A look at the members would miss one that returns at once.
-const MEMBERS: &str = "sinew_peers::realm::driver";
+const MEMBERS: &str = "sinew_peers::realm::driver::events";
 
 static FILTER: OnceLock<Targets> = OnceLock::new();
 
