@@ -40,7 +40,10 @@ pub(crate) async fn run(forget: Forget, common: Common, output: Output) -> anyho
     unconfirmed.sort();
     unconfirmed.dedup();
     if !unconfirmed.is_empty() {
-        let text = format!("these nodes have not confirmed, so run the command on them: {}", unconfirmed.join(", "));
+        let text = format!(
+            "these nodes have not confirmed, so repeat the command on them in a few seconds: {}",
+            unconfirmed.join(", ")
+        );
         return Err(failure(Code::TimedOut, text));
     }
     Ok(Code::Ok)

@@ -14,9 +14,12 @@ use super::Mesh;
 use crate::ask::{AskError, Effort, Exchange, Subject};
 use crate::realm::driver::{Command, request};
 
-/// The question is a series of public keys. The answer is empty.
+/// The question is a series of public keys. The answer is empty, or [`STILL_UP`].
 const SUBJECT: Subject = Subject { channel: "forget", step: Duration::from_secs(5), max_answering: 8 };
 const EFFORT: Effort = Effort { attempts: 3, deadline: Duration::from_secs(10) };
+
+/// One of the nodes is a member there, and so the others may learn of it again.
+const STILL_UP: &[u8] = &[1];
 
 /// The most nodes in one question, and the members that are asked at the same time.
 const MAX_NODES: usize = 4_096;
@@ -94,7 +97,10 @@ impl Mesh {
     async fn tell(&self, member: PeerId, question: Bytes) -> Result<(), AskError> {
         let mut exchange = self.exchange(member, SUBJECT).await?;
         exchange.send(question).await?;
-        exchange.receive(0).await.map(drop)
+        if !exchange.receive(STILL_UP.len()).await?.is_empty() {
+            return Err(AskError::unusable("it has not declared that node down yet"));
+        }
+        Ok(())
     }
 
     pub(super) fn answer_requests_to_forget(&self) {
@@ -104,9 +110,11 @@ impl Mesh {
 
     async fn answer_request_to_forget(self, mut exchange: Exchange) -> Result<(), AskError> {
         let question = exchange.receive(MAX_NODES * 32).await?;
-        self.forget_here(question.as_chunks().0.iter().copied().map(PeerId::from_public_key).collect()).await;
+        let nodes: Vec<_> = question.as_chunks().0.iter().copied().map(PeerId::from_public_key).collect();
+        let is_any_up = nodes.iter().any(|node| *node == self.context.peer || self.is_member(node));
+        self.forget_here(nodes).await;
 
-        exchange.send(Bytes::new()).await?;
+        exchange.send(Bytes::from_static(if is_any_up { STILL_UP } else { &[] })).await?;
         exchange.finish().await;
         Ok(())
     }

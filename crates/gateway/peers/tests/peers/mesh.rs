@@ -52,6 +52,14 @@ async fn a_message_reaches_the_subscriber_on_another_node_and_no_node_without_on
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_does_not_confirm_forgetting_a_node_that_is_still_up_there() {
+    let [asking, asked, running] = nodes(|_| {}).await;
+
+    assert!(asking.mesh.forget(&[running.peer()]).await.contains(&asked.peer()));
+    assert_eq!(asking.mesh.forget(&[Identity::generate().peer_id()]).await, []);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn interest_comes_and_goes_with_the_subscriptions() {
     let [here, there] = nodes(|_| {}).await;
     let mut subscriber = there.client(1);
