@@ -15,7 +15,7 @@ use tokio::sync::Semaphore;
 
 use crate::address;
 
-/// Requests at once to one relay. It is less than ten, because the request of a cancelled dial goes on.
+/// Requests at once to one relay.
 const PER_RELAY: usize = 6;
 
 /// A relay transport whose dials wait. The limit on pending dials bounds their number.
@@ -34,6 +34,8 @@ impl<T> Transport for Circuits<T>
 where
     T: Transport + Unpin,
     T::Dial: Send + 'static,
+    T::Output: Send + 'static,
+    T::Error: Send + 'static,
 {
     type Output = T::Output;
     type Error = T::Error;
@@ -58,8 +60,15 @@ where
         self.turns.insert(relay, Arc::downgrade(&turns));
 
         Ok(async move {
-            let _turn = turns.acquire().await;
-            dial.await
+            let turn = turns.acquire_owned().await;
+
+            // The relay client goes on with the request of a cancelled dial, so the turn must outlive that dial.
+            let request = tokio::spawn(dial.inspect(|_| drop(turn)));
+            match request.await {
+                Ok(dialled) => dialled,
+                // The runtime is shutting down.
+                Err(_) => std::future::pending().await,
+            }
         }
         .boxed())
     }
