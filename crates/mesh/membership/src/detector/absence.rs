@@ -37,6 +37,12 @@ impl Detector {
         self.silent() > heard + 1 || failed + suspects > self.rings.len().saturating_sub(suspects) + 1
     }
 
+    /// How many members have failed a moment ago, or while this node was cut off.
+    pub(super) fn expected_back(&self, now: Instant) -> usize {
+        let failures = self.members.values().filter_map(|member| member.failure);
+        failures.filter(|(verdict, at)| *verdict != Verdict::Firm || now < *at + EPISODE).count()
+    }
+
     /// Returns whether any verdict has changed.
     pub(super) fn change_verdicts(&mut self, from: Verdict, to: Verdict) -> bool {
         let failures = self.members.values_mut().filter_map(|member| member.failure.as_mut());

@@ -59,6 +59,7 @@ pub(crate) struct Detector {
     rng: ChaCha8Rng,
     members: BTreeMap<PeerId, Watched>,
     rings: Rings,
+    is_large: bool,
     /// See [`crate::Membership::set_partners`].
     partners: BTreeSet<PeerId>,
     /// See [`Self::alert`].
@@ -87,6 +88,7 @@ impl Detector {
             rng,
             members: BTreeMap::new(),
             rings: Rings::new(me.peer),
+            is_large: false,
             partners: BTreeSet::new(),
             alert_until: now,
             probes: BTreeMap::new(),
@@ -109,8 +111,16 @@ impl Detector {
     }
 
     /// Whether the realm has too many members to stay in contact with all.
-    pub(crate) fn is_large(&self) -> bool {
-        self.rings.len() >= self.config.small_realm
+    pub(crate) const fn is_large(&self) -> bool {
+        self.is_large
+    }
+
+    /// Members that are likely to return keep a realm large. Otherwise a few dropouts would make all others connect to each
+    /// other, and a node that was cut off would dial every member when it returns.
+    fn review_size(&mut self, now: Instant) {
+        let is_enough = |members: usize| members >= self.config.small_realm;
+        self.is_large =
+            is_enough(self.rings.len()) || (self.is_large && is_enough(self.rings.len() + self.expected_back(now)));
     }
 
     /// The neighbours on the rings, sorted.
@@ -150,6 +160,7 @@ impl Detector {
         self.rumours.remove(&id.peer);
         self.news.remove(&id.peer);
         self.rings.insert(id.peer);
+        self.is_large |= self.rings.len() >= self.config.small_realm;
 
         if self.members.insert(id.peer, Watched::new(id)).is_none_or(|before| !before.is_up) {
             self.events.push(DetectorEvent::Up(id));
@@ -296,6 +307,7 @@ impl Detector {
         self.rumours.retain(|_, rumour| now < rumour.until);
         self.end_probes(now);
         self.judge(now);
+        self.review_size(now);
         if self.tick_at <= now {
             self.start_probes(now);
         }
