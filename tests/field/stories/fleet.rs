@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use futures::FutureExt;
 use futures::future::BoxFuture;
+use futures::{FutureExt, StreamExt};
 use parking_lot::Mutex;
 use sinew_client::{Client, Response, Service};
 use tokio::time::sleep;
@@ -61,6 +61,33 @@ fn update(client: Client) -> BoxFuture<'static, ()> {
     work.boxed()
 }
 
+/// With a view of retained values, a robot needs a link to each of its neighbours.
+fn report(client: Client) -> BoxFuture<'static, ()> {
+    let work = async move {
+        let host = kernel::with(|kernel| kernel.current_host()).expect("runs on a host");
+        let _settings = client.retained("config.>").await.expect("is allowed");
+        loop {
+            client.publish(format!("telemetry.{host}"), vec![0; 150]).await.expect("is allowed");
+            sleep(Duration::from_secs(1)).await;
+        }
+    };
+    work.boxed()
+}
+
+fn supervise(client: Client) -> BoxFuture<'static, ()> {
+    let work = async move {
+        client.message("config.speed").payload("2").retain().publish().await.expect("is allowed");
+        let telemetry = client.subscribe("telemetry.>").await.expect("is allowed");
+        telemetry.count().await;
+    };
+    work.boxed()
+}
+
+/// The robots of one network find each other by multicast DNS.
+fn depot(nodes: usize) -> Plan {
+    Plan { bootstrap: Vec::new(), ..Plan::local(nodes) }
+}
+
 /// The last host is the far robot. Such a story cannot end with `Realm::finish`.
 fn fleet(plan: Plan) -> Realm {
     let far = plan.hosts.len() - 1;
@@ -76,8 +103,7 @@ fn fleet(plan: Plan) -> Realm {
     realm
 }
 
-fn thin_fleet(kilobits_per_second: u64) -> Realm {
-    let mut plan = Plan::local(NODES);
+fn thin_fleet(mut plan: Plan, kilobits_per_second: u64) -> Realm {
     plan.hosts[FAR].link = Link::radio(kilobits_per_second);
     fleet(plan)
 }
@@ -112,7 +138,7 @@ fn sent(host: HostId) -> u64 {
 #[ignore = "slow"]
 fn a_robot_returns_and_reboots_at_little_cost_to_the_others() {
     scripted(|| {
-        let mut realm = thin_fleet(128);
+        let mut realm = thin_fleet(depot(NODES), 128);
         let usual = costs(&mut realm, |realm| realm.wait(60));
         let updates = (NODES as u64 - 1) * 60 / UPDATE_INTERVAL.as_secs();
         let per_update = usual[FAR] / updates;
@@ -149,19 +175,27 @@ fn a_robot_returns_and_reboots_at_little_cost_to_the_others() {
 #[ignore = "slow"]
 fn a_link_that_has_degraded_carries_every_call_while_others_return() {
     scripted(|| {
-        let mut realm = fleet(Plan::local(NODES));
-        realm.set_link(FAR, Link::radio(128));
-        let begun = now();
+        let far = 20;
+        let mut realm = fleet(depot(far + 1));
+        (1..=far).for_each(|host| realm.run_on(host, report));
+        realm.run_on(0, supervise);
+        realm.wait(20);
 
+        realm.set_link(far, Link::radio(128));
+        let (begun, before) = (now(), sent(far));
         for is_in_range in [false, true] {
+            note(format_args!("four robots are in range: {is_in_range}"));
             (1..5).for_each(|host| realm.set_in_range(host, is_in_range));
             realm.wait(20);
         }
         realm.wait(40);
-        realm.set_link(FAR, Link::CABLE);
+        let offered = sent(far) - before;
+        realm.set_link(far, Link::CABLE);
         realm.wait(10);
 
         let calls = calls_since(begun);
+        let failed = calls.iter().filter(|(_, is_answered)| !is_answered).count();
+        note(format_args!("figures: the robot offers {offered} bytes, and fails {failed} of {} calls", calls.len()));
         assert!(calls.len() >= 60 && calls.iter().all(|(_, is_answered)| *is_answered), "{calls:?}");
     });
 }
@@ -169,15 +203,34 @@ fn a_link_that_has_degraded_carries_every_call_while_others_return() {
 #[test]
 #[ignore = "slow"]
 fn a_robot_with_64_kilobits_joins_and_answers() {
-    scripted(|| {
-        let mut realm = thin_fleet(64);
-        let begun = now();
-        realm.wait(60);
+    scripted(|| expect_answers(&mut thin_fleet(Plan::local(NODES), 64), 60));
+}
 
-        let calls = calls_since(begun);
-        let answered = calls.iter().filter(|(_, is_answered)| *is_answered).count();
-        assert!(10 * answered >= 9 * calls.len(), "{answered} of {} calls", calls.len());
+/// The answers of multicast DNS fill its link before its first handshake.
+#[test]
+#[ignore = "slow"]
+fn a_robot_reboots_with_64_kilobits_and_answers() {
+    scripted(|| {
+        let mut realm = fleet(depot(NODES));
+        realm.cut_power(FAR);
+        realm.set_link(FAR, Link::radio(64));
+        realm.wait(20);
+        realm.start(FAR);
+        realm.run_on(FAR, serve);
+        let (start, _) = recovery(&mut realm);
+        note(format_args!("figures: a reboot takes {start:?}"));
+        expect_answers(&mut realm, 30);
     });
+}
+
+/// Nine calls in ten must be answered.
+fn expect_answers(realm: &mut Realm, seconds: u64) {
+    let begun = now();
+    realm.wait(seconds);
+
+    let calls = calls_since(begun);
+    let answered = calls.iter().filter(|(_, is_answered)| *is_answered).count();
+    assert!(10 * answered >= 9 * calls.len(), "{answered} of {} calls", calls.len());
 }
 
 #[test]

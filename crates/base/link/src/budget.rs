@@ -2,6 +2,9 @@
 //!
 //! A handshake needs about 5 kB. If more are started than the link can carry, their packets push each other out of its
 //! queue, none ends in time, and each is repeated.
+//!
+//! The budget is *narrow* while the node's own link delays the set-up of connections. All parts of the mesh that spare a
+//! thin link ask it.
 
 use std::collections::VecDeque;
 use std::pin::pin;
@@ -9,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use sinew_wire::PeerId;
 use sinew_wire::round_trip::RoundTrip;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
@@ -30,7 +34,7 @@ const LONGEST_TURN: Duration = Duration::from_secs(4);
 /// Until a handshake has been answered, the link may be one that needs this long for the first packets of each.
 const FIRST_PAUSE: Duration = Duration::from_millis(200);
 
-/// The handshakes that may be under way at once, from 2 to 128. Clones share the budget.
+/// The handshakes that may be under way at once, from 1 to 128. Clones share the budget.
 ///
 /// Only answered handshakes change the limit. It grows while they are quick, and shrinks when they are slow.
 #[derive(Debug, Clone, Default)]
@@ -47,8 +51,9 @@ struct Inner {
 #[derive(Debug)]
 struct State {
     limit: usize,
-    /// See [`HandshakeBudget::set_narrow`].
-    most: usize,
+    narrow_since: Option<Instant>,
+    /// The peer of the last connection, if that was delayed.
+    delayed: Option<PeerId>,
     /// The number and the start of each turn, the oldest first.
     turns: VecDeque<(u64, Instant)>,
     last_number: u64,
@@ -61,7 +66,8 @@ impl Default for State {
     fn default() -> Self {
         Self {
             limit: FIRST,
-            most: MOST,
+            narrow_since: None,
+            delayed: None,
             turns: VecDeque::new(),
             last_number: 0,
             usual: RoundTrip::default(),
@@ -71,6 +77,10 @@ impl Default for State {
 }
 
 impl State {
+    const fn limit(&self) -> usize {
+        if self.narrow_since.is_some() { 1 } else { self.limit }
+    }
+
     fn next_expiry(&self) -> Option<Instant> {
         let length = self.usual.get().map_or(FIRST_TURN, |usual| (2 * usual).clamp(SHORTEST_TURN, LONGEST_TURN));
         self.turns.front().map(|(_, begun)| *begun + length)
@@ -92,7 +102,7 @@ impl State {
 impl HandshakeBudget {
     /// The current limit.
     pub fn limit(&self) -> usize {
-        self.0.state.lock().limit
+        self.0.state.lock().limit()
     }
 
     /// The turns that have neither ended nor expired.
@@ -149,7 +159,7 @@ impl HandshakeBudget {
             let changed = pin!(self.0.changed.notified());
             let expiry = {
                 let mut state = self.0.state.lock();
-                let is_full = state.in_use() >= state.limit;
+                let is_full = state.in_use() >= state.limit();
                 state.next_expiry().filter(|_| is_full).or_else(|| state.end_of_first_pause())
             };
 
@@ -178,17 +188,37 @@ impl HandshakeBudget {
         // A single answer can mislead: a shaped link lets a short burst through at full speed.
         let limit = state.limit;
         let allowed = if took <= TARGET { limit..=2 * limit } else { limit / 2..=limit };
-        state.limit = possible.clamp(*allowed.start(), *allowed.end()).clamp(LEAST, MOST).min(state.most);
+        state.limit = possible.clamp(*allowed.start(), *allowed.end()).clamp(LEAST, MOST);
 
         drop(state);
         self.0.changed.notify_waiters();
     }
 
-    /// Allows only one handshake at a time, for a link that is known to be thin, or ends that.
-    pub fn set_narrow(&self, is_narrow: bool) {
+    /// Records whether a new connection has needed more time than its distance explains.
+    ///
+    /// That may be the peer's own trouble. So the budget narrows only if the connection before it, to another peer, was
+    /// delayed too, or if this node `is_alone` with that peer.
+    pub fn connected(&self, peer: PeerId, is_delayed: bool, is_alone: bool) {
         let mut state = self.0.state.lock();
-        state.most = if is_narrow { 1 } else { MOST };
-        state.limit = state.limit.max(LEAST).min(state.most);
+        let before = std::mem::replace(&mut state.delayed, is_delayed.then_some(peer));
+
+        if is_delayed && (is_alone || before.is_some_and(|other| other != peer)) {
+            state.narrow_since.get_or_insert_with(Instant::now);
+        }
+    }
+
+    /// Since when only one handshake is allowed at a time, because the link is thin.
+    pub fn narrow_since(&self) -> Option<Instant> {
+        self.0.state.lock().narrow_since
+    }
+
+    /// Records that the link has carried a burst without delay.
+    pub fn widen(&self) {
+        let mut state = self.0.state.lock();
+        (state.narrow_since, state.delayed) = (None, None);
+
+        drop(state);
+        self.0.changed.notify_waiters();
     }
 
     /// Forgets that the link was fast. A node that has lost its network may come back on another one.
@@ -239,6 +269,25 @@ mod tests {
             round(&budget, |count| count * Duration::from_millis(400)).await;
             assert!(budget.limit() <= FIRST, "{}", budget.limit());
         }
+    }
+
+    #[test]
+    fn only_delays_towards_two_peers_in_a_row_narrow_the_budget() {
+        let [slow, other] = [1, 2].map(|key| PeerId::from_public_key([key; 32]));
+        let budget = HandshakeBudget::default();
+
+        for (peer, is_delayed) in [(slow, true), (slow, true), (other, false), (other, true)] {
+            budget.connected(peer, is_delayed, false);
+            assert_eq!(budget.limit(), FIRST);
+        }
+
+        budget.connected(slow, true, false);
+        assert_eq!(budget.limit(), 1);
+        budget.widen();
+        assert_eq!(budget.limit(), FIRST);
+
+        budget.connected(slow, true, true);
+        assert_eq!(budget.limit(), 1);
     }
 
     #[tokio::test(start_paused = true)]

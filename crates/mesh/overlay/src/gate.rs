@@ -60,14 +60,12 @@ pub(crate) struct Behaviour {
     expected: Option<ConnectionId>,
     /// One of our DHT queries is running.
     querying: bool,
-    /// Whether this node's link is thin.
-    pub(crate) is_thin: bool,
 }
 
 impl Behaviour {
     pub(crate) fn new(shared: Arc<Shared>, filter: Option<Arc<dyn PeerFilter>>) -> Self {
         let foreign = LruCache::new(const { NonZeroUsize::new(REMEMBERED).unwrap() });
-        Self { shared, filter, foreign, expected: None, querying: false, is_thin: false }
+        Self { shared, filter, foreign, expected: None, querying: false }
     }
 
     pub(crate) const fn expect(&mut self, dial: ConnectionId) {
@@ -155,7 +153,7 @@ impl NetworkBehaviour for Behaviour {
         let Some(peer) = peer_id::from_libp2p(&libp2p_id) else { return Ok(Vec::new()) };
 
         // DCUtR punches holes for all relayed connections at once. The task does that too, for one link at a time.
-        if !is_ours && self.is_thin && self.shared.remote(&peer).approach().rank == Rank::Hidden {
+        if !is_ours && self.shared.is_link_thin() && self.shared.remote(&peer).approach().rank == Rank::Hidden {
             return Err(ConnectionDenied::new(DenyReason::Needless));
         }
 

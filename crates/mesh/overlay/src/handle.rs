@@ -234,10 +234,10 @@ impl Overlay {
         &self.shared.dials.budget
     }
 
-    /// Whether this node's first connections have shown that its link is thin. The other nodes should learn that, as
+    /// Whether this node's new connections have shown that its link is thin. The other nodes should learn that, as
     /// [`Approach::is_thin`].
     pub fn is_link_thin(&self) -> bool {
-        self.shared.is_thin.load(Ordering::Relaxed)
+        self.shared.is_link_thin()
     }
 
     /// Whether the link of this node or that of a member is thin.

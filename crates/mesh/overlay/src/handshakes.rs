@@ -109,7 +109,7 @@ impl<T: Send + 'static> Transport for Handshakes<T> {
 
             let took = time_for_one_round_trip(&address, begun);
             shared.dials.budget.answered(took);
-            shared.dials.note_handshake(took);
+            shared.dials.note_handshake(&address, took);
             if !address::is_quic(&address) {
                 return Ok(connection);
             }
@@ -145,7 +145,7 @@ impl<T: Send + 'static> Transport for Handshakes<T> {
         let on_end = move |ended: &io::Result<T>| {
             drop(turn);
             if ended.is_ok() {
-                shared.dials.note_handshake(time_for_one_round_trip(&from, begun));
+                shared.dials.note_handshake(&from, time_for_one_round_trip(&from, begun));
             }
         };
 

@@ -47,6 +47,7 @@ mod quic_first;
 mod rank;
 mod reach;
 mod remote;
+mod setup;
 mod shared;
 mod shared_tcp;
 mod shortlist;
@@ -55,7 +56,6 @@ mod store;
 mod streams;
 mod swarm;
 mod task;
-mod thinness;
 mod web;
 
 pub use address::{is_public_address, is_websocket, relay_in, socket_of, websocket_url};

@@ -54,16 +54,16 @@ impl Links {
 
     /// Reports what has become of a member's link, or of a [dial](Self::dial).
     pub fn note(&self, peer: PeerId, news: LinkNews) {
-        let is_thin = self.shared.is_path_thin(&peer);
         let mut remotes = self.shared.remotes.lock();
         let members = remotes.members();
-        remotes.entry(peer).note_link(news, members, is_thin, &self.config, Instant::now());
+        remotes.entry(peer).note_link(news, members, &self.config, Instant::now());
     }
 
     /// The dial that should replace a member's link now. Call it every second. [`Goal::Any`] moves a relayed link to a
     /// better carrier, and is more urgent than a dial with another goal.
     pub fn review(&self, peer: PeerId, is_in_use: bool) -> Option<Goal> {
-        self.shared.remote_mut(peer).review_link(is_in_use, self.shared.peer < peer, Instant::now())
+        let is_thin = self.shared.is_path_thin(&peer);
+        self.shared.remote_mut(peer).review_link(is_in_use, self.shared.peer < peer, is_thin, Instant::now())
     }
 
     /// Dials the pool's link to a member, whose Unix socket is `socket`. Report the outcome with [`Self::note`]. Dropping

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 use std::ops::{Deref, DerefMut};
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize};
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
@@ -72,8 +72,6 @@ pub(crate) struct Shared {
     /// `None` in a small realm.
     pub(crate) neighbours: ArcSwapOption<Vec<PeerId>>,
     pub(crate) slowness: AtomicU32,
-    /// Whether this node's link is thin.
-    pub(crate) is_thin: AtomicBool,
     pub(crate) dials: Dials,
     /// Whether a late handshake is more likely queued than lost.
     pub(crate) is_patient: AtomicBool,
@@ -97,7 +95,6 @@ impl Shared {
             router: Mutex::default(),
             neighbours: ArcSwapOption::empty(),
             slowness: AtomicU32::new(1),
-            is_thin: AtomicBool::new(false),
             dials: Dials::default(),
             is_patient: AtomicBool::new(false),
             beat: OnceLock::new(),
@@ -114,9 +111,13 @@ impl Shared {
         MutexGuard::map(self.remotes.lock(), |remotes| remotes.entry(peer))
     }
 
+    pub(crate) fn is_link_thin(&self) -> bool {
+        self.dials.budget.narrow_since().is_some()
+    }
+
     /// Whether the link of this node or that of the peer is thin.
     pub(crate) fn is_path_thin(&self, peer: &PeerId) -> bool {
-        self.is_thin.load(Ordering::Relaxed) || self.remote(peer).approach().is_thin
+        self.is_link_thin() || self.remote(peer).approach().is_thin
     }
 
     /// Whether the path to a member is thin, or the member has recently answered a dial slowly.

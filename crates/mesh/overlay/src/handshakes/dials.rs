@@ -15,6 +15,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::retries::{Rank, Retries};
+use crate::address;
 
 /// The overlay may exceed the budget by this many dials, so that the data plane cannot hold up the membership.
 const RESERVED: usize = 1;
@@ -57,8 +58,8 @@ pub(crate) struct Dials {
     problems: Mutex<LruCache<SocketAddr, String>>,
     /// When a node from multicast DNS or from an earlier run was last dialled.
     pub(crate) last_candidate: Mutex<Option<Instant>>,
-    /// The longest handshake in either direction, since a new peer was last identified.
-    longest_handshake: Mutex<Duration>,
+    /// How long the last handshake with each socket took, in either direction, until its peer has identified itself.
+    handshakes: Mutex<LruCache<SocketAddr, Duration>>,
     /// Whether a dial of the overlay task waits for the budget.
     is_waiting: AtomicBool,
 }
@@ -72,20 +73,22 @@ impl Default for Dials {
             ports: Mutex::new(cache()),
             problems: Mutex::new(cache()),
             last_candidate: Mutex::default(),
-            longest_handshake: Mutex::default(),
+            handshakes: Mutex::new(cache()),
             is_waiting: AtomicBool::new(false),
         }
     }
 }
 
 impl Dials {
-    pub(crate) fn note_handshake(&self, took: Duration) {
-        let mut longest = self.longest_handshake.lock();
-        *longest = took.max(*longest);
+    pub(crate) fn note_handshake(&self, with: &Multiaddr, took: Duration) {
+        if let Some((_, at)) = address::socket(with) {
+            self.handshakes.lock().put(at, took);
+        }
     }
 
-    pub(crate) fn take_longest_handshake(&self) -> Duration {
-        std::mem::take(&mut self.longest_handshake.lock())
+    /// `None` for a connection through another node.
+    pub(crate) fn take_handshake(&self, with: &Multiaddr) -> Option<Duration> {
+        self.handshakes.lock().pop(&address::socket(with)?.1)
     }
 
     /// The stages of the pending QUIC dial to a host and port.

@@ -43,10 +43,12 @@ struct Open {
     /// When to try a better path next, and how many tries have failed.
     upgrade_at: Instant,
     failed_upgrades: u32,
+    /// The earliest such time while the path is thin. The members of its node have got their links at about the same time.
+    thin_upgrade_at: Instant,
 }
 
 impl LinkDials {
-    pub(super) fn note(&mut self, news: LinkNews, is_thin: bool, config: &DialConfig, now: Instant) {
+    pub(super) fn note(&mut self, news: LinkNews, config: &DialConfig, now: Instant) {
         self.cut_short += u32::from(news == LinkNews::CutShort);
         let interval = config.upgrade_interval;
 
@@ -54,10 +56,17 @@ impl LinkDials {
             (LinkNews::Opened { path, carrier, dialled }, _) => {
                 // Staggered, so that the two nodes don't try to upgrade at the same time.
                 let delay = SIMULTANEOUS * if dialled { 2 } else { 4 };
-                // The members of a node on a thin link have got their links at about the same time.
-                let spread = if is_thin { interval.mul_f64(rand::random_range(1.0..4.0)) } else { Duration::ZERO };
-                let upgrade_at = now + delay.min(interval) + spread;
-                self.open = Some(Open { path, carrier, since: now, is_idle: false, upgrade_at, failed_upgrades: 0 });
+                let upgrade_at = now + delay.min(interval);
+                let thin_upgrade_at = upgrade_at + interval.mul_f64(rand::random_range(1.0..4.0));
+                self.open = Some(Open {
+                    path,
+                    carrier,
+                    since: now,
+                    is_idle: false,
+                    upgrade_at,
+                    thin_upgrade_at,
+                    failed_upgrades: 0,
+                });
                 if dialled {
                     self.cut_short = 0;
                 }
@@ -114,7 +123,7 @@ impl LinkDials {
         if let Some(open) = &mut self.open
             && (open.path == Path::Relayed || (takes_links && open.failed_upgrades > 0))
         {
-            (open.upgrade_at, open.failed_upgrades) = (open.since, 0);
+            (open.upgrade_at, open.thin_upgrade_at, open.failed_upgrades) = (open.since, open.since, 0);
         }
     }
 
@@ -141,6 +150,7 @@ impl LinkDials {
         is_in_use: bool,
         carrier: Option<PeerId>,
         has_quic: bool,
+        is_thin: bool,
         now: Instant,
     ) -> Option<Goal> {
         let avoids_quic = self.avoids_quic(now);
@@ -161,6 +171,7 @@ impl LinkDials {
             Path::Overlay | Path::Wss => true,
             Path::Relayed => open.failed_upgrades == 0 || is_in_use,
         };
-        (may_be_better && open.upgrade_at <= now).then_some(Goal::BetterThan(open.path))
+        let is_due = open.upgrade_at <= now && (!is_thin || open.thin_upgrade_at <= now);
+        (may_be_better && is_due).then_some(Goal::BetterThan(open.path))
     }
 }

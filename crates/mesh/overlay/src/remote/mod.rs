@@ -228,13 +228,13 @@ impl Remote {
         self.link.was_slow = Some(was_slow);
     }
 
-    pub(crate) fn note_link(&mut self, news: LinkNews, members: u32, is_thin: bool, config: &DialConfig, now: Instant) {
+    pub(crate) fn note_link(&mut self, news: LinkNews, members: u32, config: &DialConfig, now: Instant) {
         match (news, self.link.was_slow.take()) {
             (LinkNews::Opened { dialled: true, .. }, Some(was_slow)) => self.crowd.linked(was_slow, now),
             (LinkNews::Failed | LinkNews::CutShort, Some(was_slow)) => self.crowd.dial_failed(was_slow, members, now),
             _ => {}
         }
-        self.link.note(news, is_thin, config, now);
+        self.link.note(news, config, now);
     }
 
     /// Whether its link is relayed and has no traffic. Such a link starts no search for a better path.
@@ -244,8 +244,8 @@ impl Remote {
 
     /// The dial that should replace its link now, if any. [`Goal::Any`] moves the link to another carrier, which only one
     /// end `may_move`, so that it cannot go back and forth.
-    pub(crate) fn review_link(&mut self, is_in_use: bool, may_move: bool, now: Instant) -> Option<Goal> {
+    pub(crate) fn review_link(&mut self, is_in_use: bool, may_move: bool, is_thin: bool, now: Instant) -> Option<Goal> {
         let carrier = self.path.and_then(|path| path.carrier).filter(|_| may_move);
-        self.link.review(is_in_use, carrier, self.approach.clients.iter().any(is_quic), now)
+        self.link.review(is_in_use, carrier, self.approach.clients.iter().any(is_quic), is_thin, now)
     }
 }

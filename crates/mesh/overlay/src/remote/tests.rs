@@ -23,7 +23,7 @@ impl Setup {
     }
 
     fn note(&mut self, news: LinkNews) {
-        self.remote.note_link(news, 3, false, &DialConfig::default(), self.now);
+        self.remote.note_link(news, 3, &DialConfig::default(), self.now);
     }
 
     fn open(&mut self, path: Path) {
@@ -65,7 +65,7 @@ impl Setup {
     }
 
     fn review(&mut self) -> Option<Goal> {
-        self.remote.review_link(true, true, self.now)
+        self.remote.review_link(true, true, false, self.now)
     }
 }
 

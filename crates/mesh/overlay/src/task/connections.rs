@@ -283,7 +283,7 @@ impl Task {
         }
         self.dirty = true;
         if let Some(estimate) = estimate.filter(|_| new && is_remote) {
-            self.judge_link(peer, 2 * estimate, now);
+            self.note_setup(peer, connection, 2 * estimate, now);
         }
         self.set_routes(&libp2p_id, routes);
         self.learn_addresses(peer, connection, &info.observed_addr, now);

@@ -16,7 +16,7 @@ const HEAD_START: Duration = Duration::from_millis(300);
 const IDLE: Duration = Duration::from_secs(20);
 
 /// For this long after its start, a node does not leave its candidates to the next sweep.
-const STARTING: Duration = Duration::from_secs(8);
+pub(super) const STARTING: Duration = Duration::from_secs(8);
 
 /// Members that one sweep enters into the DHT's routing table, or removes.
 const ROUTES_PER_SWEEP: usize = 32;

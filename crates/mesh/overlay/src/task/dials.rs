@@ -9,6 +9,7 @@ use libp2p::{Multiaddr, PeerId as Libp2pId, TransportError};
 use rand::seq::SliceRandom;
 use sinew_wire::PeerId;
 
+use super::demand::STARTING;
 use super::detours::DIRECT_FIRST;
 use super::peer::{Connection, Peer};
 use super::{Task, count};
@@ -268,9 +269,10 @@ impl Task {
             return;
         }
 
-        // On a thin link, the candidates would delay the answers that show most of them to be members.
-        let is_thin = has_peers && self.thinness.is_thin();
-        if is_thin && (self.handshakes() > 0 || self.peers.values().any(|peer| peer.asked > 0)) {
+        // The candidates would delay the answers that show most of them to be members.
+        let is_thin = has_peers && self.shared.is_link_thin();
+        let is_asking = (is_thin || now < self.joined + STARTING) && self.peers.values().any(|peer| peer.asked > 0);
+        if is_asking || (is_thin && self.handshakes() > 0) {
             return;
         }
 

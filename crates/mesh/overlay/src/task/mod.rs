@@ -2,6 +2,7 @@
 //! operations each, or hold one part of the state.
 
 mod bootstrap;
+mod burst;
 mod carriers;
 mod close;
 mod connections;
@@ -58,7 +59,6 @@ use crate::event::Reply;
 use crate::lazy::Lazy;
 use crate::reach::Reachability;
 use crate::shared::{Command, Shared};
-use crate::thinness::Thinness;
 use crate::web::WebTransport;
 use crate::{Ask, Event, Nat, OverlayConfig, OverlayError, Purpose, RequestError, address, swarm};
 
@@ -177,7 +177,10 @@ pub(crate) struct Task {
     dirty: bool,
     addresses_dirty: bool,
     started: Instant,
-    thinness: Thinness,
+    /// When this node last got a connection while it had no working one.
+    joined: Instant,
+    /// When a burst has last tested whether the link is still thin.
+    link_tested: Instant,
     /// When something last happened that may need the following ticks.
     stirred: Instant,
     next_sweep: Instant,
@@ -245,7 +248,8 @@ impl Task {
             dirty: true,
             addresses_dirty: true,
             started: now,
-            thinness: Thinness::new(now),
+            joined: now,
+            link_tested: now,
             stirred: now,
             next_sweep: now,
             config,

@@ -19,6 +19,7 @@ use super::detour_state::Review;
 use super::messages::{MessageStream, State};
 use crate::codec::Body;
 use crate::path::{BestPath, Path, Sockets};
+use crate::setup::Setup;
 use crate::streams::Kind;
 use crate::{OverlayError, Purpose, RequestError, address, detour, peer_id};
 
@@ -115,6 +116,8 @@ pub(super) struct Connection {
     pub(super) heard: Instant,
     /// The latest round trips. One may be long only because of traffic, and older ones may be of an earlier route.
     pub(super) rtts: [Option<Duration>; 3],
+    /// Kept for the first ping, on the first connection to a peer on another host.
+    pub(super) setup: Option<Setup>,
     pub(super) ping: Ping,
     pub(super) pinged: Option<Instant>,
     /// Number of incoming streams of pings.
@@ -165,6 +168,7 @@ impl Connection {
             opened: now,
             heard: now,
             rtts: [None; 3],
+            setup: None,
             ping: Ping::Closed,
             pinged: None,
             echoes: Arc::default(),

@@ -14,13 +14,14 @@ use tokio::time::timeout;
 use super::messages::{MessageStream, Slot};
 use super::peer::{Connection, Peer, Ping};
 use super::{Opening, Task, TaskResult};
+use crate::setup::Setup;
 use crate::streams::Kind;
 
 /// The least time between two pings.
-const SHORTEST_PAUSE: Duration = Duration::from_secs(5);
+pub(super) const SHORTEST_PAUSE: Duration = Duration::from_secs(5);
 
 /// The pause grows with the age of the connection up to this time.
-const LONGEST_PAUSE: Duration = Duration::from_secs(600);
+pub(super) const LONGEST_PAUSE: Duration = Duration::from_secs(600);
 
 /// The silence after which a connection is pinged. Some NATs forget after 30 s.
 const SILENCE: Duration = Duration::from_secs(24);
@@ -32,9 +33,9 @@ const SILENCE_AFTER_MESSAGE: Duration = Duration::from_secs(4);
 const REPLY_TIME: Duration = Duration::from_millis(200);
 
 /// After this time a ping's stream is replaced.
-const TIMEOUT: Duration = Duration::from_secs(20);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(20);
 
-const SIZE: usize = 32;
+pub(super) const SIZE: usize = 32;
 
 /// Notes that a message is queued for a peer.
 pub(super) fn sent(peer: &mut Peer, now: Instant) {
@@ -101,7 +102,7 @@ impl Task {
 
     pub(super) fn ping(&mut self, peer: PeerId, connection: ConnectionId, mut stream: Stream) {
         self.tasks.spawn(async move {
-            let rtt = timeout(TIMEOUT, measure(&mut stream)).await.ok().and_then(Result::ok);
+            let rtt = timeout(TIMEOUT, measure(&mut stream, SIZE)).await.ok().and_then(Result::ok);
             TaskResult::Pinged(peer, connection, rtt.map(|rtt| (Box::new(stream), rtt)))
         });
     }
@@ -122,11 +123,15 @@ impl Task {
 
         connection.ping = Ping::Idle(stream);
         connection.rtts = [Some(rtt), connection.rtts[0], connection.rtts[1]];
+        let setup = connection.setup.take();
         peer.rtt = Some(rtt);
         peer.last_received = now;
         answered(peer, on);
         self.dirty = true;
         self.on_answer(id, on, now);
+        if let Some(setup) = setup {
+            self.judge_link(id, &Setup { ping: Some(rtt), ..setup });
+        }
     }
 
     pub(super) fn answer_pings(&mut self, stream: Stream, slot: Slot) {
@@ -138,19 +143,24 @@ impl Task {
     }
 }
 
-async fn measure(stream: &mut Stream) -> io::Result<Duration> {
-    let sent = Instant::now();
-    stream.write_all(&[0; SIZE]).await?;
+/// The time for the echo of so many bytes, which must be a multiple of [`SIZE`].
+pub(super) async fn measure(stream: &mut Stream, bytes: usize) -> io::Result<Duration> {
+    let (mut payload, sent) = (vec![0; bytes], Instant::now());
+    stream.write_all(&payload).await?;
     stream.flush().await?;
-    stream.read_exact(&mut [0; SIZE]).await?;
+    stream.read_exact(&mut payload).await?;
     Ok(sent.elapsed())
 }
 
 async fn echo(mut stream: Stream) -> io::Result<()> {
-    let mut payload = [0; SIZE];
+    // Over TCP each write is a packet, so the pings of a burst are answered together.
+    let mut payload = [0; 32 * SIZE];
     loop {
-        stream.read_exact(&mut payload).await?;
-        stream.write_all(&payload).await?;
+        let length = stream.read(&mut payload).await?;
+        if length == 0 {
+            return Ok(());
+        }
+        stream.write_all(&payload[..length]).await?;
         stream.flush().await?;
     }
 }

@@ -57,6 +57,7 @@ impl Task {
         self.close_duplicates(now);
         self.sweep_requests();
         self.disconnect_idle(now);
+        self.test_link(now);
         self.start_pings(now);
         self.review_resting(now);
         if self.is_large() {
@@ -174,7 +175,7 @@ impl Task {
             let dialled = connections().any(|one| !one.dialled && !one.relayed && !one.is_web());
             match self.reach.verdict(&own, &seen, dialled) {
                 // Such a node runs no tests.
-                Nat::Unknown if self.thinness.is_thin() && self.reach.router().is_some() => Nat::Private,
+                Nat::Unknown if self.shared.is_link_thin() && self.reach.router().is_some() => Nat::Private,
                 verdict => verdict,
             }
         };

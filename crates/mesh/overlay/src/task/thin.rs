@@ -1,18 +1,18 @@
-//! Gives dials over a thin link more time.
+//! Notices that this node's link is thin, and gives the dials over such a link more time. `burst` notices the end.
 //!
 //! Such a link carries two or three handshakes at once. The other nodes cannot see that: their dials would meet there,
 //! and each slow dial would bring a second transport and detours. So the node says in its record that its link is
 //! thin, and opens the connections to its neighbours itself, one after the other.
 
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use libp2p::swarm::ConnectionId;
 use sinew_wire::PeerId;
 
 use super::Task;
 use super::peer::Peer;
 use crate::address;
-use crate::thinness::Times;
+use crate::setup::Setup;
 
 /// The factor by which the timeouts of dials and probes grow on a thin link.
 const SLOWNESS: u32 = 4;
@@ -24,30 +24,42 @@ const TIME_TO_DIAL: Duration = Duration::from_secs(12);
 const SETTLED: Duration = Duration::from_secs(2);
 
 impl Task {
-    /// Judges the link by a new connection to another host, whose ends have needed `exchange` to identify themselves.
-    pub(super) fn judge_link(&mut self, peer: PeerId, exchange: Duration, now: Instant) {
-        // A node that is short of CPU is slow on any link.
-        let handshake = self.shared.dials.take_longest_handshake() / self.slowness();
-        let times = Times { handshake, exchange: exchange / self.slowness() };
-
-        if !self.peers.values().any(|other| other.id != peer && other.is_member() && other.answers()) {
-            self.thinness.begin(now);
-        }
-        if !self.is_public && !self.shared.remote(&peer).approach().is_thin {
-            self.thinness.connected(times, now);
+    /// Notes a new connection to another host, whose ends have needed `exchange` to identify themselves.
+    pub(super) fn note_setup(&mut self, peer: PeerId, id: ConnectionId, exchange: Duration, now: Instant) {
+        let was_alone = !self.peers.values().any(|other| other.id != peer && other.is_member() && other.answers());
+        if was_alone {
+            self.joined = now;
         }
 
-        let is_thin = self.thinness.is_thin();
-        tracing::debug!(%peer, ?times, is_thin, "judged this node's link");
-        self.shared.is_thin.store(is_thin, Ordering::Relaxed);
-        self.shared.dials.budget.set_narrow(is_thin);
-        self.swarm.behaviour_mut().gate.is_thin = is_thin;
+        let Some(connection) = self.peers.get_mut(&peer).and_then(|peer| peer.connection(id)) else { return };
+        let handshake = self.shared.dials.take_handshake(&connection.remote).unwrap_or(exchange / 2);
+        let is_local = !connection.relayed && address::ip(&connection.remote).is_some_and(|ip| !address::is_global(ip));
+        let setup = Setup { handshake, exchange, ping: None, is_local, was_alone };
+        connection.setup = Some(setup);
+
+        // Only the first ping can show that there was no delay.
+        if setup.is_delayed(self.slowness()) {
+            self.judge_link(peer, &setup);
+        }
+    }
+
+    pub(super) fn judge_link(&mut self, peer: PeerId, setup: &Setup) {
+        if self.is_public || self.shared.remote(&peer).approach().is_thin {
+            return;
+        }
+
+        // The others dial a node as soon as they get its record, so its first connection cannot wait for a second opinion.
+        let is_delayed = setup.is_delayed(self.slowness());
+        self.shared.dials.budget.connected(peer, is_delayed, setup.was_alone);
+
+        let is_thin = self.shared.is_link_thin();
+        tracing::debug!(%peer, ?setup, is_delayed, is_thin, "judged this node's link");
         self.swarm.behaviour_mut().autonat_client.is_thin = is_thin;
     }
 
     /// Until when this node leaves its link to the dials of its neighbours. Kademlia's dials know no budget.
     pub(super) fn busy_until(&self, now: Instant) -> Option<Instant> {
-        Some(self.thinness.begun() + 2 * TIME_TO_DIAL).filter(|until| self.thinness.is_thin() && now < *until)
+        Some(self.joined + 2 * TIME_TO_DIAL).filter(|until| self.shared.is_link_thin() && now < *until)
     }
 
     /// The factor for the timeouts that concern this peer.
@@ -57,20 +69,20 @@ impl Task {
 
     /// Whether an early detour would only double the dial through the peer's relay, which a thin link cannot afford.
     pub(super) fn may_dial_through_relay(&self, peer: &PeerId) -> bool {
-        self.thinness.is_thin() && self.shared.remote(peer).addresses.iter().any(address::is_relayed)
+        self.shared.is_link_thin() && self.shared.remote(peer).addresses.iter().any(address::is_relayed)
     }
 
     /// Whether the peer was lost on a thin link. It dials its neighbours when it returns, so retries can be rare.
     pub(super) fn leaves_return_to(&self, peer: &PeerId) -> bool {
         let remote = self.shared.remote(peer);
-        !self.thinness.is_thin() && remote.approach().is_thin && remote.is_gone()
+        !self.shared.is_link_thin() && remote.approach().is_thin && remote.is_gone()
     }
 
     /// Whether the peer is a neighbour on a thin link, and may still get round to dialling this node.
     pub(super) fn awaits_dial_of(&self, peer: &Peer, now: Instant) -> bool {
         // A node that has just joined is the only one that dials, and its clients are waiting.
-        let is_settled = self.thinness.begun() + SETTLED < peer.since;
-        let is_its_turn = is_settled && (!self.thinness.is_thin() || self.own > peer.id);
+        let is_settled = self.joined + SETTLED < peer.since;
+        let is_its_turn = is_settled && (!self.shared.is_link_thin() || self.own > peer.id);
 
         is_its_turn
             && now < peer.since + TIME_TO_DIAL
