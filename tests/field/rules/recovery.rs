@@ -9,6 +9,10 @@ use crate::truth::{DELETED, Run, Truth};
 
 const LIMIT: Duration = Duration::from_secs(150);
 
+/// For the members and the calls, unless a fault may have lasted so long that the nodes have forgotten each other.
+const LIMIT_TO_REJOIN: Duration = Duration::from_secs(60);
+const FORGETTING: Duration = Duration::from_secs(15 * 60);
+
 /// A node without a saved key never returns. If it could not say goodbye, it counts as missing for 15 minutes.
 const LIMIT_AFTER_LOST_KEY: Duration = Duration::from_secs(16 * 60);
 
@@ -21,9 +25,11 @@ pub(crate) fn has_ended(truth: &Truth, faults_ended: Duration) -> bool {
     let may_lack_half = lost_keys >= truth.members().count();
 
     // Several neighbours may send the same values, and other traffic shares the link.
-    let limit = LIMIT + 4 * truth.plan.transfer_time();
+    let transfers = 4 * truth.plan.transfer_time();
+    let limit = LIMIT + transfers;
+    let limit_to_rejoin = if faults_ended < FORGETTING { LIMIT_TO_REJOIN + transfers } else { limit };
     let conditions = [
-        (Rule::Rejoins, limit, stranger(truth, faults_ended)),
+        (Rule::Rejoins, limit_to_rejoin, stranger(truth, faults_ended)),
         (Rule::ValuesRecover, limit, wrong_values(truth)),
         (Rule::ValuesRecover, if may_lack_half { LIMIT_AFTER_LOST_KEY } else { limit }, incomplete_values(truth)),
         (Rule::PresenceRecovers, limit, wrong_presence(truth)),
