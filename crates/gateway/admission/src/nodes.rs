@@ -150,7 +150,12 @@ impl NodeGate {
         nodes
     }
 
-    /// Stops expecting a node until it is admitted again.
+    /// Whether the node has retired or was forgotten.
+    pub fn is_forgotten(&self, key: PeerId) -> bool {
+        self.known.lock().get(&key).is_some_and(|(node, _)| node.is_forgotten)
+    }
+
+    /// Stops expecting a node until its record is admitted again.
     pub fn forget(&self, key: PeerId) {
         let mut known = self.known.lock();
         let access = self.access.load();

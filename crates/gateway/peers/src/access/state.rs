@@ -407,7 +407,10 @@ impl State {
         // The nodes of the last run are not checked until there is a list.
         self.access().signed().ok_or(Refusal::NoList)?;
 
-        self.control.nodes.admit(KnownNode::new(key, certificate.name.to_string(), Some(certificate)))
+        // An introduction may end after the node's goodbye. Only a new record shows that a retired node has returned.
+        let is_forgotten = self.control.nodes.is_forgotten(key);
+        let node = KnownNode::new(key, certificate.name.to_string(), Some(certificate));
+        self.control.nodes.admit(KnownNode { is_forgotten, ..node })
     }
 
     /// The proof that a node's key or invite is revoked.
