@@ -305,8 +305,11 @@ def test_a_burst_of_calls_gets_a_thread_for_each_and_closing_ends_all_threads(si
 
 
 async def test_wait_closed_raises_if_a_decorated_procedure_is_refused(client):
-    for number in range(65):
-        client.serve(f"many.p{number}")(lambda: None)
+    async def program():
+        # On a busy machine the refusal can arrive so early that the decorator itself raises it.
+        for number in range(65):
+            client.serve(f"many.p{number}")(lambda: None)
+        await asyncio.wait_for(client.wait_closed(), 60)
 
     with pytest.raises(sinew.Error, match="max_"):
-        await asyncio.wait_for(client.wait_closed(), 60)
+        await program()
