@@ -309,3 +309,13 @@ def test_a_leaf_stores_an_expired_command_and_does_not_deliver_it(nodes, mqtt):
     assert (message.payload, "mqtt-expires" in notes(message)) == (b"lasting", False)
     assert 300 < message.properties.MessageExpiryInterval <= 510
     assert len(leaf.sinew("stream", "export", "cmd").stdout.splitlines()) == 2
+
+
+def test_every_node_knows_a_subscription_once_it_is_acknowledged(nodes, mqtt):
+    here, there = nodes.mesh(2)
+    device, publisher = session(mqtt, here), mqtt(there)
+
+    for number in range(200):
+        assert device.subscribe(f"cmd/{number}") == 1
+        assert publisher.publish(f"cmd/{number}", str(number)) == 0
+        assert device.payloads(1) == [str(number)]

@@ -59,6 +59,8 @@ pub struct MqttCodec {
     max_packet: usize,
     is_resumed: bool,
     is_3_1: bool,
+    /// A persistent session gets all that is stored after its SUBACK, so every node must know the subscription by then.
+    awaits_realm: bool,
     session_expiry: Duration,
     will: Option<Box<Will>>,
     /// The sequence number of the published will, until its result arrives.
@@ -89,6 +91,7 @@ impl MqttCodec {
             max_packet: payload.saturating_add(headers + PACKET_OVERHEAD).min(write::MAX_VARINT),
             is_resumed: false,
             is_3_1: false,
+            awaits_realm: false,
             session_expiry: Duration::ZERO,
             will: None,
             will_seq: None,
@@ -228,7 +231,9 @@ impl MqttCodec {
                 packet::SUBSCRIBE => {
                     self.note_use(now);
                     self.subscriptions.date_ms = self.outbound.tracker.as_ref().map_or(0, |tracker| tracker.date(now));
+                    let before = self.subscriptions.newly_filled;
                     self.subscriptions.subscribe(packet.body, version, &mut budget, session, out, now)?;
+                    self.awaits_realm |= self.subscriptions.newly_filled != before && !self.session_expiry.is_zero();
                     if self.subscriptions.is_paused() {
                         break;
                     }
@@ -308,6 +313,17 @@ impl Codec for MqttCodec {
 
     fn is_paused(&self) -> bool {
         self.subscriptions.is_paused()
+    }
+
+    fn awaits_realm(&self) -> bool {
+        self.awaits_realm
+    }
+
+    fn realm_answered(&mut self, is_known: bool) {
+        self.awaits_realm = false;
+        if !is_known {
+            self.suspect_gap();
+        }
     }
 
     fn room(&self) -> usize {

@@ -85,6 +85,8 @@ pub(crate) struct Subscriptions {
     last_number: u32,
     /// Counts the changes of `numbers`.
     pub(crate) changes: u64,
+    /// Counts the filters that have begun to be [filled](Options::is_filled).
+    pub(crate) newly_filled: u64,
     /// The store's date, for new subscriptions.
     pub(crate) date_ms: u64,
     is_guess: bool,
@@ -205,6 +207,7 @@ impl Subscriptions {
         let is_filled = options.qos != Qos::Zero && filter.every.is_zero();
         let earlier = self.numbers.get(text).and_then(|number| self.options.get(number));
         let earlier = earlier.filter(|earlier| earlier.is_filled);
+        self.newly_filled += u64::from(is_filled && earlier.is_none());
         let since_ms = earlier.map_or(self.date_ms, |earlier| earlier.since_ms);
         let new_limit_ms = self.is_guess.then_some(u64::MAX);
         let guess_limit_ms = earlier.map_or(new_limit_ms, |earlier| earlier.guess_limit_ms);

@@ -26,6 +26,9 @@ use crate::intake::Intake;
 /// Sessions that may ask the mesh to settle at once, so that a wave of reconnects does not flood it.
 const MAX_SETTLES: usize = 32;
 
+/// How long the answer to a subscription waits for the other nodes to learn of it.
+const SETTLE_TIME: Duration = Duration::from_secs(2);
+
 /// A slow client gets this many handshake timeouts: a device on a mobile network can need many seconds.
 const SLOW_TIMEOUTS: u32 = 10;
 
@@ -98,6 +101,16 @@ impl Context {
             draining: gateway.draining(),
             abort: gateway.abort(),
         }
+    }
+
+    /// Returns whether all nodes that are up have learned of this node's subscriptions and intervals in time.
+    pub(crate) async fn settle(&self) -> bool {
+        let Some(mesh) = self.gateway.services().mesh.filter(|mesh| mesh.peer_count() > 0) else { return true };
+        let confirmed = async {
+            let _turn = self.settles.acquire().await;
+            mesh.settle(SETTLE_TIME).await.missing == 0 && self.pubsub.settle_intervals(SETTLE_TIME).await == 0
+        };
+        timeout(SETTLE_TIME, confirmed).await.unwrap_or(false)
     }
 
     /// Whether this node cannot store messages, while others might.

@@ -87,6 +87,9 @@ impl<C: Codec> Driver<'_, C> {
             if C::CLOSES_ON_OVERFLOW && self.session.queue().has_overflowed() {
                 return Err(self.close_slow_consumer());
             }
+            if self.codec.awaits_realm() {
+                now = Box::pin(self.settle()).await;
+            }
             let has_more = self.write(now).await?;
             if self.session.is_drained() {
                 return Err(self.finish_drain().await);
@@ -121,6 +124,15 @@ impl<C: Codec> Driver<'_, C> {
                 self.tick(now)?;
             }
         }
+    }
+
+    /// Neither reads nor writes meanwhile, so that no answer overtakes another. Returns the time afterwards.
+    async fn settle(&mut self) -> Instant {
+        let is_known = self.session.context().settle().await;
+        let now = Instant::now();
+        self.codec.realm_answered(is_known);
+        self.codec.excuse_silence(now);
+        now
     }
 
     async fn handle(&mut self, event: Event, now: Instant) -> Result<(), End> {

@@ -229,6 +229,14 @@ pub trait Codec {
         false
     }
 
+    /// Whether the output must wait until the other nodes know the client's subscriptions. Ask after each read.
+    fn awaits_realm(&self) -> bool {
+        false
+    }
+
+    /// Ends that wait. Without `is_known`, a node may still not know them.
+    fn realm_answered(&mut self, _is_known: bool) {}
+
     /// Encodes an item.
     fn write(&mut self, item: Item<'_>, session: &mut impl Session, output: &mut BytesMut, now: Instant);
 

@@ -1,6 +1,6 @@
 //! `GET /sub`: a subscription to live messages.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use axum::http::Method;
 use axum::response::Response;
@@ -17,15 +17,12 @@ use sinew_wire::entry::Entries;
 use super::asked::{Asked, pattern};
 use super::error::HttpError;
 use super::events::{Events, Feed, respond};
-use crate::context::{Context, LARGE_BUFFER};
+use crate::context::LARGE_BUFFER;
 use crate::session::ClientSession;
 use crate::{json, shown};
 
 /// The most messages in one chunk of the response.
 const CHUNK_MESSAGES: usize = 256;
-
-/// How long the response waits for the other nodes to learn of the subscription.
-const SETTLE_TIME: Duration = Duration::from_secs(2);
 
 pub(super) async fn subscribe(mut session: ClientSession, asked: Asked) -> Result<Response, HttpError> {
     let mut events = Events::new(&asked)?;
@@ -36,7 +33,7 @@ pub(super) async fn subscribe(mut session: ClientSession, asked: Asked) -> Resul
     let has_reconnected = events.is_sse() && asked.last_event_id().is_some();
 
     // A client takes the response to mean that it will get all that is published from now on.
-    let is_known = settle(session.context()).await;
+    let is_known = session.context().settle().await;
     if !is_known {
         tracing::debug!(pattern = asked.name.as_str(), "an HTTP subscription opens before all nodes know it");
     }
@@ -56,16 +53,6 @@ fn start(session: &mut ClientSession, asked: &Asked) -> Result<(), HttpError> {
     let group = parameters.text("queue").filter(|_| asked.request.method() != Method::HEAD);
     session.subscribe(Subscribe { pattern, group, last, every, ..Subscribe::default() }, Instant::now())?;
     Ok(())
-}
-
-/// Returns whether all nodes that are up have learned of this node's subscriptions and intervals in time.
-async fn settle(context: &Context) -> bool {
-    let Some(mesh) = context.gateway.services().mesh.filter(|mesh| mesh.peer_count() > 0) else { return true };
-    let confirmed = async {
-        let _turn = context.settles.acquire().await;
-        mesh.settle(SETTLE_TIME).await.missing == 0 && context.pubsub.settle_intervals(SETTLE_TIME).await == 0
-    };
-    tokio::time::timeout(SETTLE_TIME, confirmed).await.unwrap_or(false)
 }
 
 struct Subscription {

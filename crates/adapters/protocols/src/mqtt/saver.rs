@@ -131,6 +131,14 @@ impl Codec for Saving<'_> {
         self.codec.is_paused()
     }
 
+    fn awaits_realm(&self) -> bool {
+        self.codec.awaits_realm()
+    }
+
+    fn realm_answered(&mut self, is_known: bool) {
+        self.codec.realm_answered(is_known);
+    }
+
     fn write(&mut self, item: Item<'_>, session: &mut impl Session, output: &mut BytesMut, now: Instant) {
         self.codec.write(item, session, output, now);
     }
