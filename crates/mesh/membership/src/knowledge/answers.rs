@@ -89,10 +89,13 @@ impl Knowledge {
     /// For reports: the missing nodes with their subscriptions, which are `None` if a node may have any. Pub/sub has the
     /// subscriptions of the members that have failed in this run, so those are left out once all had arrived.
     ///
-    /// A member that is up may have any too, if its state is overdue.
+    /// A member that is up may have any too, if its state is overdue. Until then it has those that it had when it was lost.
     pub fn lost_subscribers(&self, now: Instant) -> impl Iterator<Item = (PeerId, Option<&Subscriptions>)> {
-        let is_overdue = move |peer: &&PeerId| self.up.get(*peer).is_some_and(|contact| contact.since + STUCK <= now);
-        let overdue = self.arriving.keys().filter(is_overdue).map(|peer| (*peer, None));
+        let arriving = self.arriving.keys().filter_map(move |peer| {
+            let contact = self.up.get(peer)?;
+            let known = if contact.since + STUCK <= now { None } else { Some(contact.former_subscriptions.as_ref()?) };
+            Some((*peer, known))
+        });
 
         let lost = self.lost.iter().filter(move |(_, loss)| loss.is_missing(now)).filter_map(move |(node, loss)| {
             match loss.source {
@@ -101,7 +104,7 @@ impl Knowledge {
                 Source::Failure | Source::Memory | Source::Refusal => loss.counts_for_all(now).then_some((*node, None)),
             }
         });
-        lost.chain(overdue)
+        lost.chain(arriving)
     }
 
     /// For views of presence: whether a node that is lost or unsteady may have a name that `matters`. Unlike a lookup,

@@ -134,7 +134,8 @@ impl Knowledge {
 
     /// A member has joined, returned or restarted. Its published state has arrived once it has reached `version`.
     pub fn came_up(&mut self, peer: PeerId, traits: Traits, version: u64, now: Instant) {
-        let has_counted = self.lost.remove(&peer).is_some_and(|loss| loss.counts);
+        let loss = self.lost.remove(&peer);
+        let has_counted = loss.as_ref().is_some_and(|loss| loss.counts);
         let is_new_here = self.standing != Standing::Met || self.arrivals == 0;
 
         let contact = Contact {
@@ -145,6 +146,7 @@ impl Knowledge {
             heard: None,
             suspected: None,
             has_ended: false,
+            former_subscriptions: loss.filter(|loss| loss.is_missing(now)).and_then(|loss| loss.subscriptions),
         };
         self.up.insert(peer, contact);
         self.arriving.insert(peer, version);
@@ -186,6 +188,7 @@ impl Knowledge {
             self.arriving.iter().filter(|(peer, version)| held(peer) >= **version).map(|(peer, _)| *peer).collect();
         for peer in &arrived {
             self.arriving.remove(peer);
+            self.up.entry(*peer).and_modify(|contact| contact.former_subscriptions = None);
         }
         arrived
     }

@@ -78,6 +78,8 @@ pub(super) struct Contact {
     pub(super) counts: bool,
     /// It has been cut off ever since this node joined it, so this node has met no more of the realm than it has.
     pub(super) passes_doubt_on: bool,
+    /// The subscriptions for which it was missing before it came up. They count until its state has arrived.
+    pub(super) former_subscriptions: Option<Subscriptions>,
 }
 
 /// How this node knows of a lost member.

@@ -331,3 +331,17 @@ fn a_member_whose_state_is_overdue_may_have_any_subscription() {
     knowledge.applied(|_| 5, Requests::default());
     assert_eq!(knowledge.lost_subscribers(now + STUCK).count(), 0);
 }
+
+#[test]
+fn a_member_that_returns_has_its_former_subscriptions_until_its_state_arrives() {
+    let Node { mut knowledge, now, .. } = Node::among(&[daemon(), daemon()], false);
+    let former = Subscriptions::from([("news".to_owned(), None)]);
+    knowledge.failed(id(2), Default::default(), now);
+    knowledge.had_subscriptions(&id(2), former.clone());
+
+    knowledge.came_up(id(2), daemon(), 5, now);
+    assert_eq!(Vec::from_iter(knowledge.lost_subscribers(now)), [(id(2), Some(&former))]);
+
+    knowledge.applied(|_| 5, Requests::default());
+    assert_eq!(knowledge.lost_subscribers(now).count(), 0);
+}
