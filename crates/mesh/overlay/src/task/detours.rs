@@ -205,6 +205,12 @@ impl Task {
         if self.peers.get(&to).is_some_and(|peer| peer.answers() && peer.review.asked != Some(carrier)) {
             return;
         }
+
+        // The carriers may agree only after the search has run out of candidates.
+        if !self.peers.get(&to).is_some_and(Peer::answers) && self.detours.searches.len() < SEARCHES {
+            let ended = Search { start: now, candidates: Some(Vec::new()), paused_until: None };
+            self.detours.searches.entry(to).or_insert(ended);
+        }
         if let Some(search) = self.detours.searches.get_mut(&to) {
             // Several slow carriers may agree, and their connections would leave no room for a direct one.
             if search.paused_until.is_some_and(|until| now < until) {
