@@ -174,30 +174,38 @@ fn a_robot_returns_and_reboots_at_little_cost_to_the_others() {
 #[test]
 #[ignore = "slow"]
 fn a_link_that_has_degraded_carries_every_call_while_others_return() {
-    scripted(|| {
-        let far = 20;
-        let mut realm = fleet(depot(far + 1));
-        (1..=far).for_each(|host| realm.run_on(host, report));
-        realm.run_on(0, supervise);
+    scripted(|| degrade_while_others_return(21, 4));
+}
+
+/// Here every node has a connection and a link to every other.
+#[test]
+#[ignore = "slow"]
+fn a_link_that_has_degraded_in_a_small_realm_carries_every_call_while_others_return() {
+    scripted(|| degrade_while_others_return(8, 2));
+}
+
+fn degrade_while_others_return(nodes: usize, absent: usize) {
+    let far = nodes - 1;
+    let mut realm = fleet(depot(nodes));
+    (1..=far).for_each(|host| realm.run_on(host, report));
+    realm.run_on(0, supervise);
+    realm.wait(20);
+
+    realm.set_link(far, Link::radio(128));
+    let (begun, before) = (now(), sent(far));
+    for is_in_range in [false, true] {
+        (1..=absent).for_each(|host| realm.set_in_range(host, is_in_range));
         realm.wait(20);
+    }
+    realm.wait(40);
+    let offered = sent(far) - before;
+    realm.set_link(far, Link::CABLE);
+    realm.wait(10);
 
-        realm.set_link(far, Link::radio(128));
-        let (begun, before) = (now(), sent(far));
-        for is_in_range in [false, true] {
-            note(format_args!("four robots are in range: {is_in_range}"));
-            (1..5).for_each(|host| realm.set_in_range(host, is_in_range));
-            realm.wait(20);
-        }
-        realm.wait(40);
-        let offered = sent(far) - before;
-        realm.set_link(far, Link::CABLE);
-        realm.wait(10);
-
-        let calls = calls_since(begun);
-        let failed = calls.iter().filter(|(_, is_answered)| !is_answered).count();
-        note(format_args!("figures: the robot offers {offered} bytes, and fails {failed} of {} calls", calls.len()));
-        assert!(calls.len() >= 60 && calls.iter().all(|(_, is_answered)| *is_answered), "{calls:?}");
-    });
+    let calls = calls_since(begun);
+    let failed = calls.iter().filter(|(_, is_answered)| !is_answered).count();
+    note(format_args!("figures: the robot offers {offered} bytes, and fails {failed} of {} calls", calls.len()));
+    assert!(calls.len() >= 60 && calls.iter().all(|(_, is_answered)| *is_answered), "{calls:?}");
 }
 
 #[test]

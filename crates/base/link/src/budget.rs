@@ -51,7 +51,7 @@ struct Inner {
 #[derive(Debug)]
 struct State {
     limit: usize,
-    narrow_since: Option<Instant>,
+    is_narrow: bool,
     /// The peer of the last connection, if that was delayed.
     delayed: Option<PeerId>,
     /// The number and the start of each turn, the oldest first.
@@ -66,7 +66,7 @@ impl Default for State {
     fn default() -> Self {
         Self {
             limit: FIRST,
-            narrow_since: None,
+            is_narrow: false,
             delayed: None,
             turns: VecDeque::new(),
             last_number: 0,
@@ -78,7 +78,7 @@ impl Default for State {
 
 impl State {
     const fn limit(&self) -> usize {
-        if self.narrow_since.is_some() { 1 } else { self.limit }
+        if self.is_narrow { 1 } else { self.limit }
     }
 
     fn next_expiry(&self) -> Option<Instant> {
@@ -202,20 +202,18 @@ impl HandshakeBudget {
         let mut state = self.0.state.lock();
         let before = std::mem::replace(&mut state.delayed, is_delayed.then_some(peer));
 
-        if is_delayed && (is_alone || before.is_some_and(|other| other != peer)) {
-            state.narrow_since.get_or_insert_with(Instant::now);
-        }
+        state.is_narrow |= is_delayed && (is_alone || before.is_some_and(|other| other != peer));
     }
 
-    /// Since when only one handshake is allowed at a time, because the link is thin.
-    pub fn narrow_since(&self) -> Option<Instant> {
-        self.0.state.lock().narrow_since
+    /// Whether only one handshake is allowed at a time, because the link is thin.
+    pub fn is_narrow(&self) -> bool {
+        self.0.state.lock().is_narrow
     }
 
-    /// Records that the link has carried a burst without delay.
-    pub fn widen(&self) {
+    /// Records whether the link has delayed a burst.
+    pub fn tested(&self, is_thin: bool) {
         let mut state = self.0.state.lock();
-        (state.narrow_since, state.delayed) = (None, None);
+        (state.is_narrow, state.delayed) = (is_thin, None);
 
         drop(state);
         self.0.changed.notify_waiters();
@@ -283,7 +281,7 @@ mod tests {
 
         budget.connected(slow, true, false);
         assert_eq!(budget.limit(), 1);
-        budget.widen();
+        budget.tested(false);
         assert_eq!(budget.limit(), FIRST);
 
         budget.connected(slow, true, true);

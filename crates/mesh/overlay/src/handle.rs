@@ -366,6 +366,11 @@ impl Overlay {
         let _busy = self.commands.try_send(Command::Doubt { peer, gone: false });
     }
 
+    /// Reports that a peer has answered later than usual. If others do too, the overlay tests this node's link.
+    pub fn note_late_answer(&self, peer: PeerId) {
+        let _busy = self.commands.try_send(Command::Late(peer));
+    }
+
     /// Closes the connections to a peer that is considered dead. Messages for it dial again, within the budget that all
     /// such peers share until [`Overlay::add_addresses`] is called for them.
     pub fn disconnect(&self, peer: PeerId) {

@@ -35,6 +35,7 @@ mod introductions;
 mod kademlia;
 mod lazy;
 mod limits;
+mod link_tests;
 mod links;
 mod listener;
 mod mailbox;

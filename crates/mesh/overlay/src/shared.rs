@@ -43,6 +43,7 @@ pub(crate) enum Command {
     Providers { key: Key, deadline: Instant, reply: oneshot::Sender<Result<Vec<PeerId>, DhtError>> },
     OpenLink { peer: PeerId, reply: oneshot::Sender<Result<Link, OverlayError>> },
     Doubt { peer: PeerId, gone: bool },
+    Late(PeerId),
     Dial(PeerId),
     DialAddress(libp2p::Multiaddr),
     ApplyFilter,
@@ -112,7 +113,7 @@ impl Shared {
     }
 
     pub(crate) fn is_link_thin(&self) -> bool {
-        self.dials.budget.narrow_since().is_some()
+        self.dials.budget.is_narrow()
     }
 
     /// Whether the link of this node or that of the peer is thin.

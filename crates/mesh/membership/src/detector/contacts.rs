@@ -15,6 +15,9 @@ const DISTANCE_SAMPLES: usize = 8;
 /// The round trip of a member whose connection may have to wait for others on a thin link.
 pub(super) const SLOW_ROUND_TRIP: Duration = Duration::from_millis(2_500);
 
+/// An answer that needs this much more than twice the usual time is late. At 128 kbit/s, one large packet ahead does that.
+const QUEUED: Duration = Duration::from_millis(75);
+
 /// One probe of one member.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Probe {
@@ -51,10 +54,10 @@ impl Contacts {
         self.probes.push_back(probe);
     }
 
-    /// Measures the round trip, however late the answer is.
-    pub(crate) fn answered(&mut self, peer: PeerId, number: u8, now: Instant) {
+    /// Measures the round trip, however late the answer is. Returns whether it has probably waited in a queue.
+    pub(crate) fn answered(&mut self, peer: PeerId, number: u8, now: Instant) -> bool {
         let found = self.probes.iter().rposition(|probe| (probe.peer, probe.number) == (peer, number));
-        let Some(probe) = found.and_then(|at| self.probes.remove(at)) else { return };
+        let Some(probe) = found.and_then(|at| self.probes.remove(at)) else { return false };
         let took = now.saturating_duration_since(probe.sent);
         self.any.measured(took);
 
@@ -62,6 +65,7 @@ impl Contacts {
         contact.round_trip.measured(took);
         contact.recent.rotate_right(1);
         contact.recent[0] = Some(took);
+        contact.recent.into_iter().flatten().any(|earlier| took > 2 * earlier + QUEUED)
     }
 
     pub(crate) fn expect_slow_answer(&mut self, peer: PeerId) {

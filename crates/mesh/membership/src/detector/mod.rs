@@ -71,6 +71,8 @@ pub(crate) struct Detector {
     /// The updates that have not been gossiped yet.
     news: BTreeMap<PeerId, Update>,
     contacts: Contacts,
+    /// See [`crate::Membership::take_late`].
+    late: BTreeSet<PeerId>,
     lag: Lag,
     tick_at: Instant,
     verdict_at: Option<Instant>,
@@ -97,6 +99,7 @@ impl Detector {
             rumours: BTreeMap::new(),
             news: BTreeMap::new(),
             contacts: Contacts::default(),
+            late: BTreeSet::new(),
             lag: Lag::new(now),
             tick_at: now + config.probe_period,
             verdict_at: None,
@@ -185,6 +188,7 @@ impl Detector {
     /// Forgets a member that is down.
     pub(crate) fn forget(&mut self, peer: &PeerId) {
         self.contacts.forget(peer);
+        self.late.remove(peer);
         self.members.remove(peer);
     }
 
@@ -269,7 +273,9 @@ impl Detector {
         match message {
             Message::Ping(number) => self.send(src, Message::Ack(number)),
             Message::Ack(number) => {
-                self.contacts.answered(src.peer, number, now);
+                if self.contacts.answered(src.peer, number, now) {
+                    self.late.insert(src.peer);
+                }
                 self.probes.remove(&src.peer);
             }
             Message::PingReq { target, number } => self.send(target, Message::IndirectPing { origin: src, number }),
@@ -365,6 +371,10 @@ impl Detector {
 
     pub(crate) fn take_news(&mut self) -> Vec<Update> {
         std::mem::take(&mut self.news).into_values().collect()
+    }
+
+    pub(crate) fn take_late(&mut self) -> BTreeSet<PeerId> {
+        std::mem::take(&mut self.late)
     }
 
     pub(crate) fn take_events(&mut self) -> Vec<DetectorEvent> {

@@ -27,6 +27,8 @@ pub struct Member {
     pub(super) summary: Option<u64>,
     /// It has confirmed that it knows our current identity.
     pub(super) knows: bool,
+    /// The messages that it has been sent while it had not.
+    pub(super) unconfirmed_messages: u32,
     /// The version of our state that it last confirmed. Reset when our identity changes.
     pub(super) confirmed: Option<u64>,
     /// It awaits a confirmation, which we send once our replica is complete.
@@ -78,7 +80,24 @@ pub(super) struct Inquiry {
     pub(super) is_answered: bool,
 }
 
+/// A member that has not confirmed this node's identity gets the record with one message in this many.
+const RECORD_INTERVAL: u32 = 8;
+
 impl Member {
+    /// Whether the next message to it should carry this node's record.
+    ///
+    /// A record is ten times as large as a probe. If each message had it, a slow member would get ever more bytes, and
+    /// confirm ever later. Messages are lost only with their connection, or from a full mailbox.
+    pub(super) fn take_need_for_record(&mut self) -> bool {
+        if self.knows {
+            return false;
+        }
+
+        let earlier = self.unconfirmed_messages;
+        self.unconfirmed_messages = earlier.wrapping_add(1);
+        !self.is_up() || earlier.is_multiple_of(RECORD_INTERVAL)
+    }
+
     pub(super) fn new(record: Arc<Record>, now: Instant) -> Self {
         Self {
             source: record.peer(),
@@ -90,6 +109,7 @@ impl Member {
             direct: false,
             summary: None,
             knows: false,
+            unconfirmed_messages: 0,
             confirmed: None,
             asked: false,
             replica: Replica::default(),

@@ -169,6 +169,8 @@ impl Membership {
     /// Reports that the overlay has connected to a node of the realm. Call it for each new connection.
     pub fn introduce(&mut self, peer: PeerId, now: Instant) {
         if !self.own.left {
+            // Earlier messages may have been lost with their connection.
+            self.table.get_mut(&peer).into_iter().for_each(|member| member.unconfirmed_messages = 0);
             self.heard(peer, now);
             self.join(peer, now);
             self.finish(now);
@@ -206,6 +208,11 @@ impl Membership {
     /// The former members that the others have seen leave, each once, and the [refused](Event::TooOld) nodes that have left.
     pub fn take_departed(&mut self) -> Vec<PeerId> {
         std::mem::take(&mut self.departed)
+    }
+
+    /// The members that have answered a probe later than usual, since the last call.
+    pub fn take_late(&mut self) -> impl Iterator<Item = PeerId> + use<> {
+        self.detector.take_late().into_iter()
     }
 
     /// Rises with each sign that this node may have been declared down: it has taken a new identity, or a member has
@@ -511,13 +518,14 @@ impl Membership {
         self.send_with_notes(to, swim, records, &[]);
     }
 
-    /// Sends one message. Attaches our record unless the receiver is known to have that record.
+    /// Sends one message. Attaches our record if the receiver may lack it.
     fn send_with_notes(&mut self, to: PeerId, swim: Bytes, mut records: Vec<Blob>, notes: &[Note]) {
         let own = &self.own.record().signed;
-        let member = self.table.get(&to);
-        if !member.is_some_and(|member| member.knows) && !records.iter().any(|record| record.0 == *own) {
+        let may_lack = self.table.get_mut(&to).is_none_or(Member::take_need_for_record);
+        if may_lack && !records.iter().any(|record| record.0 == *own) {
             records.insert(0, Blob(own.clone()));
         }
+        let member = self.table.get(&to);
         let holds = member.map_or_else(Holds::default, |member| Holds {
             epoch: member.record.info.epoch,
             life: member.record.life,

@@ -13,7 +13,7 @@ use crate::{MAX_ADDRESS, MAX_ADDRESSES, MAX_RECORD, MAX_REGION, MembershipConfig
 const RENEWAL_GAP: Duration = Duration::from_millis(250);
 
 /// A record that is signed this long after the join is no news of the join any more.
-const JOIN_TIME: Duration = Duration::from_secs(30);
+pub(super) const JOIN_TIME: Duration = Duration::from_secs(30);
 
 /// The lifetime that a record states. The encoding requires one, but no node lets a record expire.
 const LIFETIME: Duration = Duration::from_secs(600);

@@ -52,7 +52,7 @@ impl Membership {
         self.counters.renewals += 1;
         // Earlier confirmations referred to the old identity.
         for member in self.table.iter_mut() {
-            (member.confirmed, member.knows) = (None, false);
+            (member.confirmed, member.knows, member.unconfirmed_messages) = (None, false, 0);
         }
         self.rumours.requested = None;
         self.sign(now);
@@ -137,7 +137,8 @@ impl Membership {
                 Some((subject, source, Blob(record.signed.clone())))
             })
             .collect();
-        for to in self.gossip_targets() {
+        let has_own = records.iter().any(|(subject, ..)| *subject == me);
+        for to in self.gossip_targets(has_own) {
             let relevant = records.iter().filter(|(subject, source, _)| *subject != to && *source != Some(to));
             let whole = relevant.filter(|(subject, ..)| !self.offers_instead(to, *subject, now));
             let whole = whole.map(|(_, _, record)| record.clone()).collect();
@@ -148,9 +149,11 @@ impl Membership {
         }
     }
 
-    fn gossip_targets(&mut self) -> Vec<PeerId> {
+    fn gossip_targets(&mut self, has_own_record: bool) -> Vec<PeerId> {
         if self.detector.is_large() {
             self.detector.neighbours()
+        } else if has_own_record {
+            self.table.iter_up().map(|member| member.record.peer()).collect()
         } else {
             self.table.choose(self.fan_out(), &mut self.rng)
         }

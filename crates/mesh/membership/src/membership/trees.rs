@@ -1,8 +1,10 @@
-//! Lets a record of a large realm cross each node's link once, and not once from each neighbour.
+//! Lets a record cross each node's link once, and not once from each neighbour.
 //!
 //! As in Plumtree, a node that gets a record twice declines further ones from the later sender, which then only says
 //! what it has. Each origin gets a tree of its own in this way, made of the quickest paths. So its records are as fast
 //! as a flood, and a slow node is a leaf. A node that hears of a record that it lacks asks for it, which mends the tree.
+//!
+//! In a small realm the origin itself reaches every member, so all others only say what they have.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -10,6 +12,7 @@ use std::time::{Duration, Instant};
 use sinew_wire::{Features, PeerId};
 
 use super::Membership;
+use super::own::JOIN_TIME;
 use crate::record::UnverifiedRecord;
 use crate::wire::{Blob, Note, Stamp, TreeNote};
 
@@ -25,8 +28,14 @@ impl Membership {
 
     /// Whether `to` gets only an offer of the latest record of `origin`, which this queues.
     pub(super) fn offers_instead(&mut self, to: PeerId, origin: PeerId, now: Instant) -> bool {
-        let has_declined = self.table.get(&origin).is_some_and(|member| member.declined.contains(&to));
-        if !has_declined || !self.detector.is_large() {
+        let Some(member) = self.table.get(&origin) else { return false };
+        let has_other_source = if self.detector.is_large() {
+            member.declined.contains(&to)
+        } else {
+            // A node that is joining may not know all members yet.
+            member.met + JOIN_TIME <= now && self.has_trees(&origin) && self.has_trees(&to)
+        };
+        if !has_other_source {
             return false;
         }
 

@@ -263,6 +263,7 @@ impl Task {
         entry.agent = agent.chars().filter(|char| !char.is_control()).take(64).collect();
         let former = incarnation.map(|incarnation| entry.set_incarnation(connection, incarnation)).unwrap_or_default();
         let mut routes = entry.listen.clone();
+        let is_fresh = entry.connection(connection).is_some_and(|one| !one.admitted);
         if let Some(connection) = entry.connection(connection) {
             connection.seen_at = address::ip(&info.observed_addr).filter(|_| !connection.relayed);
             (connection.admitted, connection.rival) = (true, None);
@@ -282,7 +283,7 @@ impl Task {
             entry.used = now;
         }
         self.dirty = true;
-        if let Some(estimate) = estimate.filter(|_| new && is_remote) {
+        if let Some(estimate) = estimate.filter(|_| is_fresh && is_remote) {
             self.note_setup(peer, connection, 2 * estimate, now);
         }
         self.set_routes(&libp2p_id, routes);

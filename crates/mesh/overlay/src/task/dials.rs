@@ -182,6 +182,11 @@ impl Task {
         if gone {
             let was_neighbour = self.peers.get(&peer).is_some_and(|entry| entry.is_member() && entry.is_direct());
             self.shared.dials.retries.lock().member_failed(peer, was_neighbour, now);
+
+            // Its return will bring handshakes, and a thin link had better be known by then.
+            if was_neighbour {
+                self.doubt_link(peer);
+            }
         }
         if gone && !self.peers.values().any(|other| other.id != peer && other.is_member() && other.answers()) {
             self.shared.dials.budget.restart();
@@ -194,7 +199,11 @@ impl Task {
             return;
         };
         let libp2p_id = entry.libp2p_id;
-        if !gone && (now.saturating_duration_since(self.doubted) < limit || !self.has_spare_handshakes()) {
+        if !gone
+            && (entry.is_queued(now)
+                || now.saturating_duration_since(self.doubted) < limit
+                || !self.has_spare_handshakes())
+        {
             return;
         }
         self.doubted = now;

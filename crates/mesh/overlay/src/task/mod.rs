@@ -57,6 +57,7 @@ use crate::behaviour::{Behaviour, ProtocolNames};
 use crate::detour::DetourTransport;
 use crate::event::Reply;
 use crate::lazy::Lazy;
+use crate::link_tests::LinkTests;
 use crate::reach::Reachability;
 use crate::shared::{Command, Shared};
 use crate::web::WebTransport;
@@ -179,8 +180,7 @@ pub(crate) struct Task {
     started: Instant,
     /// When this node last got a connection while it had no working one.
     joined: Instant,
-    /// When a burst has last tested whether the link is still thin.
-    link_tested: Instant,
+    link_tests: LinkTests,
     /// When something last happened that may need the following ticks.
     stirred: Instant,
     next_sweep: Instant,
@@ -249,7 +249,7 @@ impl Task {
             addresses_dirty: true,
             started: now,
             joined: now,
-            link_tested: now,
+            link_tests: LinkTests::new(pings::SHORTEST_PAUSE..=pings::LONGEST_PAUSE, now),
             stirred: now,
             next_sweep: now,
             config,

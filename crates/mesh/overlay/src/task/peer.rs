@@ -116,7 +116,7 @@ pub(super) struct Connection {
     pub(super) heard: Instant,
     /// The latest round trips. One may be long only because of traffic, and older ones may be of an earlier route.
     pub(super) rtts: [Option<Duration>; 3],
-    /// Kept for the first ping, on the first connection to a peer on another host.
+    /// Kept for the first ping, if the peer is on another host.
     pub(super) setup: Option<Setup>,
     pub(super) ping: Ping,
     pub(super) pinged: Option<Instant>,
@@ -234,6 +234,8 @@ pub(super) struct Peer {
     pub(super) review: Review,
     /// Number of outgoing requests in flight.
     pub(super) asked: usize,
+    /// When it last answered a probe of the membership later than usual.
+    pub(super) answered_late: Option<Instant>,
     /// A dial is pending, started by the task or by a protocol.
     pub(super) dialling: bool,
     /// Its dial has failed, and its work waits for a detour until then.
@@ -242,7 +244,15 @@ pub(super) struct Peer {
     pub(super) cloned: Option<Instant>,
 }
 
+/// For this long after a late answer, silence is more likely a full queue than a broken path.
+const QUEUEING: Duration = Duration::from_secs(3);
+
 impl Peer {
+    /// Whether a further handshake would probably only lengthen the queue in which its answers wait.
+    pub(super) fn is_queued(&self, now: Instant) -> bool {
+        self.answered_late.is_some_and(|at| now < at + QUEUEING)
+    }
+
     pub(super) fn new(id: PeerId, now: Instant) -> Self {
         Self {
             id,
@@ -264,6 +274,7 @@ impl Peer {
             carrier: None,
             review: Review::new(now),
             asked: 0,
+            answered_late: None,
             dialling: false,
             detour_until: None,
             cloned: None,

@@ -166,6 +166,7 @@ impl Task {
             Command::DialAddress(at) => self.dial_once(at),
             Command::ApplyFilter => self.apply_filter(),
             Command::Doubt { peer, gone } => self.doubt(peer, gone, now),
+            Command::Late(peer) => self.on_late_answer(peer, now),
             Command::Shutdown { .. } => unreachable!("handled by the event loop"),
         }
     }

@@ -128,7 +128,7 @@ impl Task {
             }
 
             // While its bytes arrive, the probe probably only waits in a queue, which a handshake would make longer.
-            let is_silent = peer.last_received + PATIENCE * slowness < now;
+            let is_silent = peer.last_received + PATIENCE * slowness < now && !peer.is_queued(now);
             if may_dial && is_silent && self.shared.remote_mut(id).take_redial(slowness, now) {
                 let options = DialOpts::peer_id(peer.libp2p_id).condition(PeerCondition::Always).build();
                 let _tried_again = self.dial(options);

@@ -382,6 +382,7 @@ impl Driver {
         }
         std::mem::take(&mut self.overlooked).report(&self.pubsub);
 
+        self.membership.take_late().for_each(|peer| self.context.overlay.note_late_answer(peer));
         for peer in self.membership.take_departed() {
             self.remove(&peer);
         }
@@ -395,11 +396,14 @@ impl Driver {
             is_asking: !self.requests.is_empty(),
             slowness: self.membership.slowness(),
         };
-        self.context.knowledge.send_if_modified(|knowledge| {
+        let has_arrived = self.context.knowledge.send_if_modified(|knowledge| {
             let arrived = knowledge.applied(held, requests);
             arrived.iter().for_each(|peer| _ = self.untold.remove(peer));
             !arrived.is_empty()
         });
+        if has_arrived {
+            self.context.tell_lost_nodes(&self.pubsub, Instant::now());
+        }
     }
 
     /// Lets the knowledge draw its conclusions, and passes them on to pub/sub and to the other members.
