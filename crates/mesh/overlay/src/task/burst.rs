@@ -87,10 +87,12 @@ async fn test(stream: &mut Stream, was_thin: bool) -> io::Result<(Duration, bool
 
     // One ping alone might meet a queue, and so excuse the burst.
     let single = before.min(measure(stream, SIZE).await?);
-    let limit = single + (single / 2).max(DELAY * 3 / 4);
 
-    // The burst may only have lost a packet.
-    if burst >= limit && !was_thin {
+    // After any loss, the transport's window may be so small that the burst takes a second round trip.
+    let limit = single * 5 / 2 + DELAY * 3 / 4;
+
+    // The burst may only have lost a packet, or met a busy CPU.
+    if burst >= limit && (!was_thin || burst < 2 * limit) {
         burst = measure(stream, BURST).await?;
     }
     Ok((single, burst >= limit))

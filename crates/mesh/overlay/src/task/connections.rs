@@ -263,7 +263,8 @@ impl Task {
         entry.agent = agent.chars().filter(|char| !char.is_control()).take(64).collect();
         let former = incarnation.map(|incarnation| entry.set_incarnation(connection, incarnation)).unwrap_or_default();
         let mut routes = entry.listen.clone();
-        let is_fresh = entry.connection(connection).is_some_and(|one| !one.admitted);
+        // A further connection over TCP is mostly a test of AutoNAT, and its handshake has no fixed number of round trips.
+        let is_fresh_quic = entry.connection(connection).is_some_and(|one| !one.admitted && one.quic);
         if let Some(connection) = entry.connection(connection) {
             connection.seen_at = address::ip(&info.observed_addr).filter(|_| !connection.relayed);
             (connection.admitted, connection.rival) = (true, None);
@@ -283,7 +284,7 @@ impl Task {
             entry.used = now;
         }
         self.dirty = true;
-        if let Some(estimate) = estimate.filter(|_| is_fresh && is_remote) {
+        if let Some(estimate) = estimate.filter(|_| (new || is_fresh_quic) && is_remote) {
             self.note_setup(peer, connection, 2 * estimate, now);
         }
         self.set_routes(&libp2p_id, routes);

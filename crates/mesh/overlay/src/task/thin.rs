@@ -32,7 +32,7 @@ impl Task {
         }
 
         let Some(connection) = self.peers.get_mut(&peer).and_then(|peer| peer.connection(id)) else { return };
-        let handshake = self.shared.dials.take_handshake(&connection.remote).unwrap_or(exchange / 2);
+        let Some(handshake) = self.shared.dials.take_handshake(&connection.remote) else { return };
         let is_local = !connection.relayed && address::ip(&connection.remote).is_some_and(|ip| !address::is_global(ip));
         let setup = Setup { handshake, exchange, ping: None, is_local, was_alone };
         connection.setup = Some(setup);
