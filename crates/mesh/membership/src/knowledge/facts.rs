@@ -217,9 +217,13 @@ impl Knowledge {
     }
 
     /// A member has failed without a goodbye. It is known to have had `services`.
-    pub fn failed(&mut self, peer: PeerId, services: BTreeSet<String>, now: Instant) {
+    pub fn failed(&mut self, peer: PeerId, mut services: BTreeSet<String>, now: Instant) {
         let Some(contact) = self.up.remove(&peer) else { return };
         let is_unread = self.arriving.remove(&peer).is_some();
+
+        // After a restart, the news of its providers may not have got here yet.
+        let expected = self.restarted.get(&peer).filter(|(_, expected)| now < expected.end || services.is_empty());
+        services.extend(expected.into_iter().flat_map(|(former, _)| former).cloned());
 
         for earlier in self.lost.values_mut().filter(|earlier| contact.since <= earlier.since) {
             earlier.last_failure = now;

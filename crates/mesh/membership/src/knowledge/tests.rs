@@ -345,3 +345,13 @@ fn a_member_that_returns_has_its_former_subscriptions_until_its_state_arrives() 
     knowledge.applied(|_| 5, Requests::default());
     assert_eq!(knowledge.lost_subscribers(now).count(), 0);
 }
+
+#[test]
+fn a_member_that_fails_right_after_a_restart_counts_for_its_former_names() {
+    let mut node = Node::among(&[daemon(), script()], false);
+    node.knowledge.restarted(id(2), ["rooms.hall".to_owned()].into(), node.now + STUCK, node.now);
+    node.meet(2, script());
+
+    node.knowledge.failed(id(2), Default::default(), node.now);
+    assert!(node.may_lack("rooms.") && !node.may_lack("doors."));
+}
