@@ -34,11 +34,8 @@ impl Setup {
         }
 
         // A link that is full from the start delays all steps almost alike. Few local networks are that far.
-        if self.was_alone
-            && self.is_local
-            && quicker >= least * 5 / 2
-            && self.handshake.abs_diff(self.exchange) >= least / 10
-        {
+        let is_even = [self.exchange, self.exchange / 2].iter().any(|trip| trip.abs_diff(self.handshake) < least / 10);
+        if self.was_alone && self.is_local && quicker >= least * 5 / 2 && !is_even {
             return true;
         }
 
@@ -70,6 +67,7 @@ mod tests {
     #[test]
     fn a_far_peer_a_busy_peer_and_a_slow_cpu_do_not() {
         assert!(!Setup { is_local: true, was_alone: true, ..setup(1_200, 1_201, Some(1_200)) }.is_delayed(1));
+        assert!(!Setup { is_local: true, was_alone: true, ..setup(1_200, 2_401, Some(1_200)) }.is_delayed(1));
         assert!(!setup(310, 600, Some(300)).is_delayed(1));
         assert!(!setup(780, 650, Some(600)).is_delayed(1));
         assert!(!setup(3_000, 2, Some(1)).is_delayed(1));

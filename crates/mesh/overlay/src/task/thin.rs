@@ -10,7 +10,7 @@ use libp2p::swarm::ConnectionId;
 use sinew_wire::PeerId;
 
 use super::Task;
-use super::peer::Peer;
+use super::peer::{Connection, Peer};
 use crate::address;
 use crate::setup::Setup;
 
@@ -26,7 +26,8 @@ const SETTLED: Duration = Duration::from_secs(2);
 impl Task {
     /// Notes a new connection to another host, whose ends have needed `exchange` to identify themselves.
     pub(super) fn note_setup(&mut self, peer: PeerId, id: ConnectionId, exchange: Duration, now: Instant) {
-        let was_alone = !self.peers.values().any(|other| other.id != peer && other.is_member() && other.answers());
+        let is_earlier = |one: &Connection| one.id != id && one.admitted && one.works();
+        let was_alone = !self.peers.values().any(|other| other.connections.iter().any(is_earlier));
         if was_alone {
             self.joined = now;
         }
