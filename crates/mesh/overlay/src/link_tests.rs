@@ -3,17 +3,19 @@
 //! A thin link is tested to notice its end. Any other is tested only after two peers have answered late or failed, which
 //! may have other causes. The pauses grow while the tests change nothing, so neither costs many bytes.
 
-use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
 use sinew_wire::PeerId;
+
+/// The bounds of the time between two tests. They also hold for single pings, whose pause grows with a connection's age.
+pub(crate) const SHORTEST_PAUSE: Duration = Duration::from_secs(5);
+pub(crate) const LONGEST_PAUSE: Duration = Duration::from_secs(600);
 
 /// The factor from one pause to the next.
 const BACKOFF: u32 = 4;
 
 #[derive(Debug)]
 pub(crate) struct LinkTests {
-    pauses: RangeInclusive<Duration>,
     pause: Duration,
     /// When the last test began, or the verdict last changed.
     last: Instant,
@@ -24,8 +26,8 @@ pub(crate) struct LinkTests {
 }
 
 impl LinkTests {
-    pub(crate) const fn new(pauses: RangeInclusive<Duration>, now: Instant) -> Self {
-        Self { pause: *pauses.start(), pauses, last: now, is_thin: false, troubled: None, is_doubted: false }
+    pub(crate) const fn new(now: Instant) -> Self {
+        Self { pause: SHORTEST_PAUSE, last: now, is_thin: false, troubled: None, is_doubted: false }
     }
 
     pub(crate) fn note_trouble(&mut self, peer: PeerId) {
@@ -34,14 +36,14 @@ impl LinkTests {
 
     pub(crate) fn is_due(&mut self, is_thin: bool, now: Instant) -> bool {
         if is_thin != self.is_thin {
-            *self = Self { is_thin, ..Self::new(self.pauses.clone(), now) };
+            *self = Self { is_thin, ..Self::new(now) };
         }
         (is_thin || self.is_doubted) && self.last + self.pause <= now
     }
 
     pub(crate) fn begin(&mut self, now: Instant) {
         let was_calm = !self.is_thin && self.last + self.pause * BACKOFF < now;
-        self.pause = if was_calm { *self.pauses.start() } else { (self.pause * BACKOFF).min(*self.pauses.end()) };
+        self.pause = if was_calm { SHORTEST_PAUSE } else { (self.pause * BACKOFF).min(LONGEST_PAUSE) };
         (self.last, self.troubled, self.is_doubted) = (now, None, false);
     }
 }
@@ -53,7 +55,7 @@ mod tests {
     /// The seconds of the tests in half an hour. `late` names the peers that answer late in a second.
     fn tests(is_thin: bool, late: impl Fn(u64) -> &'static [u8]) -> Vec<u64> {
         let start = Instant::now();
-        let mut tests = LinkTests::new(Duration::from_secs(5)..=Duration::from_secs(600), start);
+        let mut tests = LinkTests::new(start);
 
         let begins = |second: &u64| {
             let now = start + Duration::from_secs(*second);

@@ -249,7 +249,7 @@ impl Task {
             addresses_dirty: true,
             started: now,
             joined: now,
-            link_tests: LinkTests::new(pings::SHORTEST_PAUSE..=pings::LONGEST_PAUSE, now),
+            link_tests: LinkTests::new(now),
             stirred: now,
             next_sweep: now,
             config,

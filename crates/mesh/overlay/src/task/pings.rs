@@ -14,14 +14,9 @@ use tokio::time::timeout;
 use super::messages::{MessageStream, Slot};
 use super::peer::{Connection, Peer, Ping};
 use super::{Opening, Task, TaskResult};
+use crate::link_tests::{LONGEST_PAUSE, SHORTEST_PAUSE};
 use crate::setup::Setup;
 use crate::streams::Kind;
-
-/// The least time between two pings.
-pub(super) const SHORTEST_PAUSE: Duration = Duration::from_secs(5);
-
-/// The pause grows with the age of the connection up to this time.
-pub(super) const LONGEST_PAUSE: Duration = Duration::from_secs(600);
 
 /// The silence after which a connection is pinged. Some NATs forget after 30 s.
 const SILENCE: Duration = Duration::from_secs(24);
