@@ -111,6 +111,8 @@ pub(crate) struct Run {
     pub(crate) last_good_call: Option<Duration>,
 
     pub(crate) are_values_complete: bool,
+    /// When that last changed.
+    pub(crate) values_changed: Duration,
     /// The versions of each retained value that its view has shown, and since when.
     pub(crate) values: BTreeMap<String, Vec<(u64, Duration)>>,
     pub(crate) is_presence_complete: bool,

@@ -74,6 +74,7 @@ impl Program {
         let mut truth = truth();
         let run = &mut truth.runs[self.run];
         if std::mem::replace(&mut run.are_values_complete, view.is_complete()) != view.is_complete() {
+            run.values_changed = now();
             crate::log::note(format_args!("view of {} retained values, complete: {}", shown.len(), view.is_complete()));
         }
 

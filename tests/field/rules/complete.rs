@@ -35,9 +35,10 @@ pub(crate) fn check_values(truth: &Truth, id: RunId) {
         }
 
         let realm = realm.get_or_insert_with(|| known_realm(truth, id));
-        let is_ahead = |other: &&&Run| {
-            let mut versions = other.values.get(topic).into_iter().flatten();
+        let is_ahead = |other: &&RunId| {
+            let mut versions = truth.runs[**other].values.get(topic).into_iter().flatten();
             versions.any(|(version, since)| *version > shown && *since + GRACE <= now())
+                && !is_arriving(run, **other, run.values_changed)
         };
 
         let ahead = realm.iter().filter(is_ahead).count();
@@ -72,7 +73,7 @@ pub(crate) fn check_presence(truth: &Truth, id: RunId) {
 
         let fault = match truth.end_of(instance) {
             Some(end) if shown.is_some() && end + GRACE <= now() => "still has",
-            None if is_arriving(run, instance.run) => continue,
+            None if is_arriving(run, instance.run, run.presence_changed) => continue,
             None if shown < due && (is_expected(truth, id, instance.run, Duration::ZERO) || is_awaited()) => {
                 match shown {
                     Some(_) => "has an old state of",
@@ -88,8 +89,8 @@ pub(crate) fn check_presence(truth: &Truth, id: RunId) {
 }
 
 /// Whether the node has only just listed another one, without which its view was complete already.
-fn is_arriving(run: &Run, other: RunId) -> bool {
-    let is_recent = |unlisted: &Duration| run.presence_changed <= *unlisted && now() < *unlisted + ARRIVAL;
+fn is_arriving(run: &Run, other: RunId, complete_since: Duration) -> bool {
+    let is_recent = |unlisted: &Duration| complete_since <= *unlisted && now() < *unlisted + ARRIVAL;
     run.peers.contains(&other) && run.last_unlisted.get(&other).is_some_and(is_recent)
 }
 
@@ -125,7 +126,7 @@ pub(super) fn is_expected(truth: &Truth, id: RunId, other: RunId, since: Duratio
 }
 
 /// The running nodes of the hosts that a node counts. Until it has met one, those are its bootstrap hosts.
-fn known_realm(truth: &Truth, id: RunId) -> Vec<&Run> {
+fn known_realm(truth: &Truth, id: RunId) -> Vec<RunId> {
     let host = truth.runs[id].host;
     let mut known: BTreeSet<HostId> = counted_hosts(truth, id).into_keys().chain([host]).collect();
 
@@ -133,7 +134,7 @@ fn known_realm(truth: &Truth, id: RunId) -> Vec<&Run> {
     if truth.runs[id].last_listed.is_empty() && !truth.plan.bootstrap.contains(&host) {
         known.extend(&truth.plan.bootstrap);
     }
-    truth.members().map(|(_, run)| run).filter(|run| known.contains(&run.host)).collect()
+    truth.members().filter(|(_, run)| known.contains(&run.host)).map(|(id, _)| id).collect()
 }
 
 /// The counted hosts that a node has not listed lately, if they are half of its realm or more.
