@@ -20,8 +20,8 @@ export PACKAGING_PROFILE=release
 export PATH=$repository/.ci/lib/unoptimised:$CARGO_TARGET_DIR/conda/bin:${CARGO_HOME:-${HOME:-/root}/.cargo}/bin:$PATH
 export SINEW_CONTEXT=none # ignore the saved contexts of the user who runs this
 static_target=x86_64-unknown-linux-gnu
-# The commit of 0.1.7.
-last_release=41f8e177
+# The commit of 0.2.0.
+last_release=e33996fe
 # The directory with the programs of the checked build.
 checked=$CARGO_TARGET_DIR/checked/debug
 # With these arguments cargo builds test programs, and prints their list for nextest.

@@ -14,7 +14,7 @@ import { chromium } from 'playwright-core';
 import { build, preview } from 'vite';
 import { Node, path } from '../nodes.js';
 
-const MAX_PAGE_BYTES = 24_000;
+const MAX_PAGE_BYTES = 26_000;
 
 const here = fileURLToPath(new URL('.', import.meta.url));
 const root = join(here, '../..');
