@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { announce, presence, retained } from 'sinew';
 import { EMPTY, utf8, Writer } from '../dist/wire/bytes.js';
-import { FEATURES, readControl, RELEASE_017, writeControl } from '../dist/wire/control.js';
+import { FEATURES, readControl, RELEASE_020, writeControl } from '../dist/wire/control.js';
 import { FrameSplitter } from '../dist/wire/frames.js';
 import { peerId } from '../dist/wire/peer.js';
 import { writeEntry } from '../dist/wire/runs.js';
@@ -294,9 +294,9 @@ test('a node that is too old is refused, and the client keeps trying until it is
   await announce(client, 'ann', { showLogin: true });
   assert.equal(script.node.received.at(-1).type, 'AnnounceWithLogin');
 
-  script.features = FEATURES & ~RELEASE_017;
+  script.features = FEATURES & ~RELEASE_020;
   script.node.close();
-  await until(() => /the node is older than 0\.1\.7: upgrade it/.test(client.status.get().error?.message));
+  await until(() => /the node is older than 0\.2\.0: upgrade it/.test(client.status.get().error?.message));
   assert.deepEqual(contents(view), ['stale', 'a at 1']);
   assert.equal(script.node.received.length, 1);
 
@@ -311,7 +311,7 @@ test('a node that is too old is passed over for the next server', async (t) => {
   const dialled = [];
   const WebSocket = function (server, protocol) {
     dialled.push(server);
-    return new ScriptedNode(protocol, server === old ? FEATURES & ~RELEASE_017 : FEATURES);
+    return new ScriptedNode(protocol, server === old ? FEATURES & ~RELEASE_020 : FEATURES);
   };
 
   const client = open(t, [old, current], { WebSocket });

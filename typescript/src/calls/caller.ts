@@ -14,7 +14,6 @@ import {
   type ReplyFrame,
   Status,
 } from '../wire/calls.js';
-import { RELEASE_020 } from '../wire/control.js';
 import { CALL } from '../wire/frames.js';
 import type { Input } from './input.js';
 import { Lanes } from './lanes.js';
@@ -162,11 +161,6 @@ export class Caller implements Part {
 
         const link = hasSlot ? connection.usableLink() : undefined;
         if (!link) return false;
-
-        // An older node would ignore the version.
-        if (spec.version !== undefined && !((connection.welcome?.features ?? 0n) & RELEASE_020)) {
-          throw new SinewError('unavailable', 'a call for a version needs a node of release 0.2.0');
-        }
 
         const slots = isStream ? 0 : ++this.#slots;
         const share = isEndless

@@ -74,15 +74,12 @@ export async function execute(connection: Connection, name: string, handler: Han
 
 /** What the caller gets of an exception. One that the handler has not chosen to send is logged. */
 function errorFor(connection: Connection, name: string, call: Incoming, cause: unknown): AppError {
-  // A node of 0.1.7 does not say so, but only a realm with an access list has logins.
-  const hides = call.request.strategy & HIDES_FAILURES || call.request.key.length > 0;
-
   const own = cause instanceof AppError ? cause : undefined;
   const nested = own && sourceOf(own);
   if (own && !nested) return own;
 
   // The provider of a nested call may have shown this one more than this one's caller may see.
-  const isHidden = hides && (!own || own.appCode === RAISED);
+  const isHidden = call.request.strategy & HIDES_FAILURES && (!own || own.appCode === RAISED);
   const reference = `reference ${Math.random().toString(16).slice(2, 10)}`;
 
   // After the end of a call, its handler fails as a matter of course.

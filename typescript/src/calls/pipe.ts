@@ -5,7 +5,6 @@ import { Queue } from '../core/queue.js';
 import { BYTES, type Packed, TEXT } from '../encode.js';
 import { concat, detached, EMPTY, type Id } from '../wire/bytes.js';
 import { type CallFrame, END_ITEM, MARK_SHIFT, MAX_CHUNK, type ReplyFrame, writeCallerFrame } from '../wire/calls.js';
-import { RELEASE_020 } from '../wire/control.js';
 import type { Items } from './items.js';
 
 /** A node may reduce a window to 64 KiB, so a higher threshold for returning credit might never be reached. */
@@ -157,8 +156,7 @@ export class Pipe {
   }
 
   sendItem([bytes, mark]: Packed): Promise<boolean> {
-    const nodeReadsMarks = (this.#connection.welcome?.features ?? 0n) & RELEASE_020;
-    return this.send(bytes, END_ITEM | (nodeReadsMarks ? mark << MARK_SHIFT : 0));
+    return this.send(bytes, END_ITEM | (mark << MARK_SHIFT));
   }
 
   /** Sends the bytes as credit allows, with `flags` on the last frame. Returns false if that was cut short. */

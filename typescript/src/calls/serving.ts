@@ -10,7 +10,7 @@ import { Announcement, asRecord, Leases, SERVICE_OPTIONS } from '../services/lea
 import { EMPTY, type Id, textAt } from '../wire/bytes.js';
 import { ACCEPTED, DESCRIBE, INQUIRY, MAX_VERSION, readCallFrame, type RequestFrame } from '../wire/calls.js';
 import { SET_WEIGHT, Status, writeHeld } from '../wire/calls.js';
-import { type ControlOf, HEALTHS, RELEASE_020 } from '../wire/control.js';
+import { type ControlOf, HEALTHS } from '../wire/control.js';
 import { Caller } from './caller.js';
 import { execute } from './execute.js';
 import { type Host, Incoming } from './incoming.js';
@@ -147,9 +147,7 @@ export class Serving extends Announcement {
 
   /** @internal */
   protected override message(): ControlOf<'Serve'> {
-    // The cache of a node of 0.1.7 ignores logins and marks.
-    const features = this.connection.welcome?.features ?? 0n;
-    return { ...this.#serve, metadata: this.offer.metadata, ...(!(features & RELEASE_020) && { cache: undefined }) };
+    return { ...this.#serve, metadata: this.offer.metadata };
   }
 
   /** @internal */

@@ -62,7 +62,10 @@ export type Answer = {
   /** The id of the providing client. */
   readonly provider: string;
 
-  /** Tells apart the clients that share the id `provider`, as in a result of `lookup`. A node of 0.1.7 gives none. */
+  /**
+   * Tells apart the clients that share the id `provider`, as in a result of `lookup`. It is absent from the error that
+   * stands for all providers of a node that has not answered.
+   */
   readonly instance?: string | undefined;
 } & (
   { readonly result: Body; readonly error?: undefined } | { readonly result?: undefined; readonly error: SinewError }

@@ -4,7 +4,7 @@ import { invalid, messageOf, refused, SinewError } from '../errors.js';
 import type { Config, Secret } from '../options.js';
 import { checkSize } from '../payload.js';
 import { utf8 } from '../wire/bytes.js';
-import { codec, type ControlOf, FEATURES, LOGIN_FEATURES, PROTOCOL_VERSION, RELEASE_017 } from '../wire/control.js';
+import { codec, type ControlOf, FEATURES, LOGIN_FEATURES, PROTOCOL_VERSION, RELEASE_020 } from '../wire/control.js';
 import type { Refusal } from '../wire/control.js';
 import { CONTROL } from '../wire/frames.js';
 import { Link } from './link.js';
@@ -16,7 +16,7 @@ const LIKELY_CAUSES =
   'Check that a node has its HTTP listener there, that its http.origins allows this page, ' +
   'and that any proxy passes WebSockets on';
 
-const TOO_OLD = 'the node is older than 0.1.7: upgrade it to 0.1.7 first, or stop all nodes and upgrade them together';
+const TOO_OLD = 'the node is older than 0.2.0: upgrade it to 0.2.0 first, or stop all nodes and upgrade them together';
 
 export type Welcome = ControlOf<'Welcome'>;
 export type Login = Omit<ControlOf<'Login'>, 'type'>;
@@ -90,7 +90,7 @@ export function dial(
       } else if (message?.type === 'LoggedIn') {
         id = message.id;
       } else if (message?.type === 'Welcome') {
-        if (message.features & RELEASE_017) events.welcome(link, message, id);
+        if (message.features & RELEASE_020) events.welcome(link, message, id);
         else link.end(new SinewError('connection', TOO_OLD));
       } else if (message?.type === 'Goodbye') {
         refusal = message.reason;

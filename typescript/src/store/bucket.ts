@@ -1,7 +1,7 @@
 import { checkOptions, checkPattern, checkTopic } from '../check.js';
 import { type Client, connectionOf } from '../client.js';
 import type { Abortable, Lifetime } from '../core/feed.js';
-import { cancelled, hasCode } from '../errors.js';
+import { cancelled } from '../errors.js';
 import type { RequestOf } from '../wire/streams.js';
 import { checkKind, describe, ensure, ensureWritable } from './catalog.js';
 import { Managed } from './managed.js';
@@ -50,13 +50,7 @@ export class Bucket extends Managed {
   /** Returns the keys that match and have a value, sorted. Unlike `entries`, it reads no values. */
   async keys(pattern = '>', options: Abortable = {}): Promise<string[]> {
     checkOptions(options, ['signal']);
-    try {
-      return (await this.#listKeys(checkPattern(pattern), options.signal)).sort();
-    } catch (error) {
-      // The node or its replica is of 0.1.7. Any other cause makes this read fail too.
-      if (!hasCode(error, 'refused')) throw error;
-      return (await this.entries(pattern, options)).map((entry) => entry.key);
-    }
+    return (await this.#listKeys(checkPattern(pattern), options.signal)).sort();
   }
 
   /** Returns the stored revisions of a key, oldest first. The bucket's `keepLast` limits their number. */

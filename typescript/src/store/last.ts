@@ -1,7 +1,6 @@
 import { checkNumber, checkOptions, checkPattern } from '../check.js';
 import { type Client, connectionOf } from '../client.js';
 import type { Abortable } from '../core/feed.js';
-import type { ResponseOf } from '../wire/streams.js';
 import { describe, incarnationOf } from './catalog.js';
 import { type Slot, slotsOf, StoredMessage } from './message.js';
 import { Session } from './session.js';
@@ -52,16 +51,7 @@ export async function readLast(
 
     pages.unshift(slots);
     left -= slots.length;
-    through = resumeAt(page, through);
+    through = page.next;
   }
   return pages.flat().map((slot) => new StoredMessage(slot, incarnation));
-}
-
-/** Where to go on after a page. Only a replica of 0.1.7 sets `atEnd`, and it returns one message at a time. */
-function resumeAt({ runs: [only], missed, atEnd, next }: ResponseOf<'Page'>, through: number): number {
-  if (!atEnd) return next;
-  if (only) return only.firstSeq - 1;
-
-  // The message was removed between its selection and the read.
-  return missed > 0 ? through : 0;
 }

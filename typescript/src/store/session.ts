@@ -5,7 +5,6 @@ import type { Link } from '../core/link.js';
 import { hasCode, SinewError } from '../errors.js';
 import { checkSize } from '../payload.js';
 import { EMPTY, type Id, Reader, Writer } from '../wire/bytes.js';
-import { RELEASE_020 } from '../wire/control.js';
 import { STREAM } from '../wire/frames.js';
 import { readResponse, type Request, request, type Response, type ResponseOf, writeRequest } from '../wire/streams.js';
 import { backoff, expect, NO_ANSWER, rejected, SLOW_LINK } from './errors.js';
@@ -36,14 +35,6 @@ export interface Known {
 
   /** Like `exists`, but it does not wait for the node's answer while the user is leaving the page. */
   readonly writable: Promise<void>;
-}
-
-const UNSUPPORTED: Response = { type: 'NotExecuted', rejection: { type: 'Store', text: 'old node' }, entries: EMPTY };
-
-/** The request to send in its place to a node of 0.1.7, which would close the connection on one that it does not know. */
-function forOldNode(head: Request): Request | undefined {
-  if (head.type === 'Latest') return { ...head, type: 'Select', which: { type: 'Last', seq: head.through } };
-  return head.type === 'Keys' ? undefined : head;
 }
 
 /** A client's requests to the store. They are repeated through reconnects and elections. */
@@ -187,11 +178,7 @@ export class Session implements Part {
       if (link) return slot.response ?? (link.hasEnded ? INTERRUPTED : undefined);
 
       link = this.connection.usableLink();
-      if (!link) return undefined;
-
-      const request = (this.connection.welcome?.features ?? 0n) & RELEASE_020 ? head : forOldNode(head);
-      if (!request) return UNSUPPORTED;
-      writeRequest(link.batch(), id, request);
+      if (link) writeRequest(link.batch(), id, head);
       return undefined;
     };
 

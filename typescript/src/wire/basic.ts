@@ -42,9 +42,6 @@ const FEATURE_BITS = [
 export const FEATURES = FEATURE_BITS.reduce((bits, bit) => bits | (1n << BigInt(bit)), 0n);
 
 /** A node with this feature has all the others too. The client uses no other node. */
-export const RELEASE_017 = 1n << 63n;
-
-/** A node with this feature keeps the cached results of different logins apart. */
 export const RELEASE_020 = 1n << 57n;
 
 /** The further features of a client that has a password or a token. */
