@@ -1,5 +1,7 @@
 import { checkNumber, checkOptions, checkText, checkTimeout } from './check.js';
 import { invalid, type SinewError } from './errors.js';
+import { BASIC_MESSAGES, codecOf, type Control } from './wire/control.js';
+import { choice } from './wire/layout.js';
 
 /** The part of a WebSocket that the client uses. The class of a browser and that of the package `ws` both have it. */
 export interface WebSocketLike {
@@ -145,7 +147,10 @@ export function configure(options: ConnectOptions) {
     onWarning: options.onWarning ?? logWarning,
   };
   checkOptions(options, [...(Object.keys(config) as (keyof typeof config)[]), 'token', 'user', 'password', 'plain']);
-  return { ...config, secret, readsCountSilence: options.streamTimeout === undefined };
+
+  // It knows the other messages only after `useAllMessages`.
+  const codec = codecOf<Control>(choice(BASIC_MESSAGES));
+  return { ...config, codec, secret, readsCountSilence: options.streamTimeout === undefined };
 }
 
 function parseServer(server: unknown): URL {

@@ -1,7 +1,7 @@
 import { type ErrorCode, type Executed, messageOf, refused, SinewError } from '../errors.js';
 import type { Config } from '../options.js';
 import type { Reader } from '../wire/bytes.js';
-import { codec, type Control, type ControlOf, LAST_PING } from '../wire/control.js';
+import { type Control, type ControlOf, LAST_PING } from '../wire/control.js';
 import { CONTROL } from '../wire/frames.js';
 import { nothing } from './abort.js';
 import { Alarms, type Cancel, now } from './alarms.js';
@@ -311,7 +311,7 @@ export class Connection {
     const liveness = new Liveness(link, this.alarms, Math.min(this.config.connectTimeout, welcome.idleTimeoutMs));
     link.handler = {
       frame: (kind, body) => {
-        if (kind === CONTROL) this.#control(codec.readControl(body), link);
+        if (kind === CONTROL) this.#control(this.config.codec.readControl(body), link);
         else this.#frameHandlers[kind]?.(body, link);
       },
       received: (bytes) => {

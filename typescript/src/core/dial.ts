@@ -4,7 +4,7 @@ import { invalid, messageOf, refused, SinewError } from '../errors.js';
 import type { Config, Secret } from '../options.js';
 import { checkSize } from '../payload.js';
 import { utf8 } from '../wire/bytes.js';
-import { codec, type ControlOf, FEATURES, LOGIN_FEATURES, PROTOCOL_VERSION, RELEASE_020 } from '../wire/control.js';
+import { type ControlOf, FEATURES, LOGIN_FEATURES, PROTOCOL_VERSION, RELEASE_020 } from '../wire/control.js';
 import type { Refusal } from '../wire/control.js';
 import { CONTROL } from '../wire/frames.js';
 import { Link } from './link.js';
@@ -58,7 +58,7 @@ export function dial(
   events: DialEvents,
 ): Link {
   const socket = new config.WebSocket(server, SUBPROTOCOL);
-  const link = new Link(socket);
+  const link = new Link(socket, config.codec);
   let isOpen = false;
   let id = '';
   let refusal: Refusal | undefined;
@@ -84,7 +84,7 @@ export function dial(
 
   link.handler = {
     frame(kind, body) {
-      const message = kind === CONTROL ? codec.readControl(body) : undefined;
+      const message = kind === CONTROL ? config.codec.readControl(body) : undefined;
       if (message?.type === 'LoginWanted' && login) {
         link.send({ type: 'Login', ...login });
       } else if (message?.type === 'LoggedIn') {

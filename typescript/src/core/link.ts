@@ -1,7 +1,7 @@
 import { messageOf, SinewError } from '../errors.js';
 import type { WebSocketLike } from '../options.js';
 import { type Reader, Writer } from '../wire/bytes.js';
-import { codec, type Control } from '../wire/control.js';
+import type { Codec, Control } from '../wire/control.js';
 import { FrameSplitter } from '../wire/frames.js';
 import { LinkClock } from './clock.js';
 
@@ -49,6 +49,7 @@ export class Link {
   });
 
   readonly #socket: WebSocketLike;
+  readonly #codec: Codec<Control>;
   readonly #out = new Writer(BUFFER_BYTES);
   readonly #beforeFlush = new Set<() => void>();
   #sent = 0;
@@ -57,8 +58,9 @@ export class Link {
   #lastLength = 0;
   #hasEnded = false;
 
-  constructor(socket: WebSocketLike) {
+  constructor(socket: WebSocketLike, codec: Codec<Control>) {
     this.#socket = socket;
+    this.#codec = codec;
 
     // The package `ws` passes a part of what it has read, unless it has to copy that into an `ArrayBuffer`.
     if (socket.binaryType !== 'nodebuffer') socket.binaryType = 'arraybuffer';
@@ -113,7 +115,7 @@ export class Link {
   }
 
   send(message: Control): void {
-    codec.writeControl(this.batch(), message);
+    this.#codec.writeControl(this.batch(), message);
   }
 
   /** Runs `task` once, at the last moment at which its frames can join the batch. */

@@ -32,7 +32,7 @@ export class Discovery implements Part {
 
   constructor(connection: Connection) {
     this.#connection = connection;
-    useAllMessages();
+    useAllMessages(connection.config.codec);
     connection.parts.add(this);
 
     const answered = (request: number, answer: Control): void => {

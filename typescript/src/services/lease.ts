@@ -312,7 +312,7 @@ export class Leases implements Part {
   version = 0;
 
   constructor(readonly connection: Connection) {
-    useAllMessages();
+    useAllMessages(connection.config.codec);
     connection.parts.add(this);
     connection.onControl('Announced', ({ lease, ttlMs }, link) => this.all.get(lease)?.granted(ttlMs, link));
     connection.onControl('LeaseEnded', ({ lease, refusal }, link) => this.all.get(lease)?.lost(refusal, link));

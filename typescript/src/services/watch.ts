@@ -98,7 +98,7 @@ export class Watches implements Part {
 
   constructor(readonly connection: Connection) {
     const { byRequest } = this;
-    useAllMessages();
+    useAllMessages(connection.config.codec);
     connection.parts.add(this);
     connection.onControl('WatchEnded', ({ request, refusal }) => byRequest.get(request)?.ended(refusal));
     connection.onControl('ServiceChanged', ({ request, name, instances }) => {

@@ -10,7 +10,6 @@ import { currentLogin, dial, type Welcome } from '../core/dial.js';
 import type { Link } from '../core/link.js';
 import { SinewError } from '../errors.js';
 import { Reader } from '../wire/bytes.js';
-import { codec } from '../wire/control.js';
 import { CONTROL, STREAM } from '../wire/frames.js';
 import { readResponse, type Request, writeRequest } from '../wire/streams.js';
 
@@ -82,7 +81,7 @@ class Candidate {
       this.#connection.changed.wake();
     } else if (kind === CONTROL) {
       const bytes = body.bytes();
-      const isGoodbye = codec.readControl(new Reader(bytes))?.type === 'Goodbye';
+      const isGoodbye = this.#connection.config.codec.readControl(new Reader(bytes))?.type === 'Goodbye';
       if (isGoodbye || this.held.push(bytes) > MAX_HELD_FRAMES) this.decline();
     }
   };

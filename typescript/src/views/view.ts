@@ -277,7 +277,7 @@ export class Views implements Part {
   constructor(readonly connection: Connection) {
     const { byNumber } = this;
     this.#login = connection.id;
-    useAllMessages();
+    useAllMessages(connection.config.codec);
     connection.parts.add(this);
     connection.onControl('ViewEvents', ({ view, events }) => byNumber.get(view)?.received(events));
     connection.onControl('ViewEnded', ({ view, refusal }) => byNumber.get(view)?.ended(refusal));

@@ -1,7 +1,6 @@
 // The control messages that every client needs. See docs/reference/protocol.md.
 
 import type { Reader, Writer } from './bytes.js';
-import type { Control } from './control.js';
 import { beginFrame, CONTROL, endFrame } from './frames.js';
 import { bool, choice, id64, type Layout, list, named, optional, peer, text } from './layout.js';
 import { u16, u32, u64, UnknownVariant, type Value } from './layout.js';
@@ -163,14 +162,14 @@ export const BASIC_MESSAGES = {
 
 export type Refusal = Value<typeof refusal>;
 
-interface Codec {
-  readonly writeControl: (out: Writer, message: Control) => void;
+export interface Codec<T> {
+  readonly writeControl: (out: Writer, message: T) => void;
 
   /** Returns `undefined` for a message of a later version, which a client must ignore. */
-  readonly readControl: (body: Reader) => Control | undefined;
+  readonly readControl: (body: Reader) => T | undefined;
 }
 
-export function codecOf(layout: Layout<Control>): Codec {
+export function codecOf<T>(layout: Layout<T>): Codec<T> {
   return {
     writeControl(out, message) {
       const start = beginFrame(out, CONTROL);
@@ -187,6 +186,3 @@ export function codecOf(layout: Layout<Control>): Codec {
     },
   };
 }
-
-/** The codec of all links. It knows the other messages only after `useAllMessages()`. */
-export const codec = codecOf(choice(BASIC_MESSAGES));

@@ -1,6 +1,6 @@
 // All control messages. Those about services and views are defined here, so that other pages do not load them.
 
-import { BASIC_MESSAGES, codec, codecOf, refusal, welcome } from './basic.js';
+import { BASIC_MESSAGES, type Codec, codecOf, refusal, welcome } from './basic.js';
 import { bool, choice, id64, list, named, optional, pair, peer, struct, text } from './layout.js';
 import { u8, u16, u32, u64, type Value, type Variant } from './layout.js';
 import { viewEvent, viewSource } from './views.js';
@@ -64,9 +64,9 @@ export type Control =
   Exclude<Value<typeof control>, { type: 'Welcome' }> | Omit<Variant<Value<typeof control>, 'Welcome'>, 'admin'>;
 export type ControlOf<K extends Control['type']> = Variant<Control, K>;
 
-export const { readControl, writeControl } = codecOf(control);
+export const { readControl, writeControl } = codecOf<Control>(control);
 
-/** A feature calls this before it sends one of the messages above. */
-export function useAllMessages(): void {
+/** A feature calls this with the client's codec, before it sends one of the messages above. */
+export function useAllMessages(codec: Codec<Control>): void {
   Object.assign(codec, { readControl, writeControl });
 }
