@@ -1,12 +1,21 @@
 // Compiles src into dist, as `tsc` would, but writes the value of each numeric constant where the constant is used.
 // Rollup, and so Vite, keeps each constant as a variable, which would add about 400 bytes gzipped to every page.
 
+import { createHash } from 'node:crypto';
+import { readFileSync } from 'node:fs';
 import ts from 'typescript';
 import { shortenNames } from './short-names.js';
 
 const config = ts.getParsedCommandLineOfConfigFile('tsconfig.build.json', undefined, ts.sys);
 const program = ts.createProgram(config.fileNames, config.options);
 const checker = program.getTypeChecker();
+
+/** Builds with the same id have the same internal names, so they can share a client. See src/copies.ts. */
+function buildId() {
+  const hash = createHash('sha256');
+  for (const file of ['short-names.js', ...config.fileNames.toSorted()]) hash.update(readFileSync(file));
+  return `${JSON.parse(readFileSync('package.json')).version}+${hash.digest('hex').slice(0, 8)}`;
+}
 
 /** The number that a name stands for, if it is declared as in `const LIMIT = 64 << 10` at the top of a module. */
 function constantOf(node) {
@@ -36,6 +45,11 @@ function inlineConstants(context) {
     // These need the name itself.
     if (ts.isImportDeclaration(node) || ts.isExportDeclaration(node) || ts.isTypeNode(node)) return node;
     if (ts.isShorthandPropertyAssignment(node)) return node;
+
+    if (ts.isVariableDeclaration(node) && node.initializer?.text === 'SINEW_BUILD') {
+      const id = ts.factory.createStringLiteral(buildId());
+      return ts.factory.updateVariableDeclaration(node, node.name, undefined, undefined, id);
+    }
 
     const value = constantOf(node);
     if (value === undefined) return ts.visitEachChild(node, visit, context);

@@ -12,7 +12,7 @@ const SHORTENED = /\/src\/(core|calls|topics)\//;
 const TESTED_MODULES = /\/src\/(wire\/.*|core\/clock)\.ts$/;
 
 /** Tests reach these members through a client. Add a member here if a new test needs it. */
-const TESTED_MEMBERS = ['config', 'connection', 'frames', 'link', 'renewal'];
+const TESTED_MEMBERS = ['config', 'connection', 'frames', 'internals', 'link', 'renewal'];
 
 /** In about the order in which a minifier uses them, because that compresses best. */
 const LETTERS = [...'tesniraohclufdgwpmybkvxETNSIRAOLHCUDFPMGYBWVKX'];

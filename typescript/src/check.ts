@@ -14,6 +14,7 @@ const TOPIC = /^[^\s\p{Cc}.*>]+(\.[^\s\p{Cc}.*>]+){0,31}$/u;
 /** The reserved names on which clients may publish. */
 const OPEN = /^\$(SRV|kv|queue|dead|O)\./;
 
+// eslint-disable-next-line no-restricted-syntax -- it is only a cache
 const topics = new Map<string, Uint8Array>();
 
 /** Checks a topic or the name of a service, and returns its bytes. It remembers recent names. */

@@ -5,6 +5,7 @@ import { Input } from './calls/input.js';
 import { specify } from './calls/spec.js';
 import type { Answer, CallOptions, GatherOptions, Items } from './calls/types.js';
 import { checkTimeout } from './check.js';
+import { BUILD } from './copies.js';
 import { now } from './core/alarms.js';
 import { Connection } from './core/connection.js';
 import { Resource } from './core/feed.js';
@@ -31,14 +32,18 @@ import { ITEMS_IN, ITEMS_OUT } from './wire/calls.js';
  */
 export function connect(options: ConnectOptions = {}): Client {
   const client = new Client(options);
-  client.connection.reconnector.start();
+  client.internals.connection.reconnector.start();
   return client;
 }
 
 /** @internal The connection of the client that a function has got as its first argument. */
-export function connectionOf(client: Client | undefined): Connection {
-  if (!client?.connection) throw invalid('the first argument must be the client, which connect() returns');
-  return client.connection;
+export function connectionOf(client: Partial<Client> | undefined): Connection {
+  const internals = client?.internals;
+  if (internals?.build === BUILD) return internals.connection;
+  if (!client?.publishAcked) throw invalid('the first argument must be the client, which connect() returns');
+
+  const other = internals ? `sinew ${internals.build}` : 'an earlier version of sinew';
+  throw invalid(`the client is from ${other}, but this function is from sinew ${BUILD}: install only one version`);
 }
 
 /**
@@ -54,9 +59,10 @@ export class Client extends Resource {
   /** The state of the connection. */
   readonly status: Observable<Status>;
 
-  /** @internal */
-  readonly connection: Connection;
+  /** @internal Other copies of the package read it too, so its name and `build` stay the same in all versions. */
+  readonly internals: { readonly build: string; readonly connection: Connection };
 
+  readonly #connection: Connection;
   readonly #publisher: Publisher;
   readonly #subscriptions: Subscriptions;
   readonly #caller: Caller;
@@ -66,7 +72,8 @@ export class Client extends Resource {
   constructor(options: ConnectOptions) {
     super();
     const connection = new Connection(configure(options));
-    this.connection = connection;
+    this.internals = { build: BUILD, connection };
+    this.#connection = connection;
     this.status = connection.status;
 
     renewTokens(connection);
@@ -77,7 +84,7 @@ export class Client extends Resource {
 
   /** The id that others see as `publisher` and `caller`. It is known from the first connection on. */
   get id(): string | undefined {
-    return this.connection.id;
+    return this.#connection.id;
   }
 
   /**
@@ -89,7 +96,7 @@ export class Client extends Resource {
     timeout = Infinity,
     signal,
   }: Timed & { readonly wait?: boolean | undefined } = {}): Promise<void> {
-    const { connection } = this;
+    const connection = this.#connection;
     const { failedRounds } = connection;
     const isConnected = (): boolean => {
       if (!wait && !connection.link && connection.failure && connection.failedRounds > failedRounds)
@@ -131,40 +138,40 @@ export class Client extends Resource {
   call(name: string, argument: unknown, options: CallOptions & { readonly raw: true }): Promise<Body>;
   call<T = unknown>(name: string, argument?: unknown, options?: CallOptions): Promise<T>;
   async call(name: string, argument?: unknown, options: CallOptions & { raw?: boolean } = {}): Promise<unknown> {
-    const { body, headers } = await this.#caller.begin(specify(this.connection, name, argument, options, 0));
+    const { body, headers } = await this.#caller.begin(specify(this.#connection, name, argument, options, 0));
     return resultOf(new Body(body, headers), options.raw);
   }
 
   /** Sends one argument, and receives a stream of answers. */
   callStream(name: string, argument?: unknown, options: CallOptions = {}): Answers {
-    const spec = specify(this.connection, name, argument, options, ITEMS_OUT);
+    const spec = specify(this.#connection, name, argument, options, ITEMS_OUT);
     return new Answers(this.#caller, spec, undefined, toBody);
   }
 
   /** Sends items, and receives answers at the same time. An exception in `items` cancels the call, and is rethrown. */
   exchange(name: string, items: Items, options: CallOptions = {}): Answers {
-    const spec = specify(this.connection, name, undefined, options, ITEMS_IN | ITEMS_OUT);
-    return new Answers(this.#caller, spec, new Input(items, this.connection), toBody);
+    const spec = specify(this.#connection, name, undefined, options, ITEMS_IN | ITEMS_OUT);
+    return new Answers(this.#caller, spec, new Input(items, this.#connection), toBody);
   }
 
   /** Sends items, and returns the one result, as {@link call} does. */
   upload(name: string, items: Items, options: CallOptions & { readonly raw: true }): Promise<Body>;
   upload<T = unknown>(name: string, items: Items, options?: CallOptions): Promise<T>;
   async upload(name: string, items: Items, options: CallOptions & { raw?: boolean } = {}): Promise<unknown> {
-    const spec = specify(this.connection, name, undefined, options, ITEMS_IN);
-    const { body, headers } = await this.#caller.begin(spec, new Input(items, this.connection));
+    const spec = specify(this.#connection, name, undefined, options, ITEMS_IN);
+    const { body, headers } = await this.#caller.begin(spec, new Input(items, this.#connection));
     return resultOf(new Body(body, headers), options.raw);
   }
 
   /** Calls all providers, and yields their answers as they arrive. */
   gather(name: string, argument?: unknown, options: GatherOptions = {}): Answers<Answer> {
-    const spec = specify(this.connection, name, argument, options, ITEMS_OUT, options.answers ?? 0);
+    const spec = specify(this.#connection, name, argument, options, ITEMS_OUT, options.answers ?? 0);
     return new Answers(this.#caller, spec, undefined, (item) => toAnswer(name, item));
   }
 
   /** Waits until the client is closed. It fails if a node has shut the client out. */
   async waitClosed(): Promise<void> {
-    await this.connection.linger(() => false, Infinity);
+    await this.#connection.linger(() => false, Infinity);
 
     const { error } = this.status.get();
     if (error) throw error;
@@ -181,7 +188,7 @@ export class Client extends Resource {
   }
 
   async #close(): Promise<void> {
-    const { connection } = this;
+    const connection = this.#connection;
     const { closeTimeout } = connection.config;
 
     // Handlers may still publish, call and update announcements, so the rest of the client stays usable until they have ended.

@@ -1,3 +1,4 @@
+import { attach, attached, shareClass } from './copies.js';
 import { toPayload } from './encode.js';
 import { parse } from './json.js';
 import { textAt } from './wire/bytes.js';
@@ -67,6 +68,10 @@ export interface ErrorDetails {
  * ```
  */
 export class SinewError extends Error {
+  static {
+    shareClass(this, 'SinewError');
+  }
+
   override readonly name: string = 'SinewError';
 
   /** What went wrong. */
@@ -98,6 +103,10 @@ export class SinewError extends Error {
  * ```
  */
 export class AppError extends SinewError {
+  static {
+    shareClass(this, 'AppError');
+  }
+
   override readonly name: string = 'AppError';
 
   /** The procedure's code. 1 is any other exception of its handler, and 400 an argument that it cannot read. */
@@ -129,12 +138,9 @@ export class AppError extends SinewError {
   }
 }
 
-const receivedErrors = new WeakMap<AppError, string>();
-
 /** @internal */
 export function received(error: AppError, procedure: string): AppError {
-  receivedErrors.set(error, procedure);
-  return error;
+  return attach(error, 'source', procedure);
 }
 
 /**
@@ -142,7 +148,7 @@ export function received(error: AppError, procedure: string): AppError {
  * @internal
  */
 export function sourceOf(error: AppError): string | undefined {
-  return receivedErrors.get(error);
+  return attached(error, 'source') as string | undefined;
 }
 
 /** @internal */

@@ -39,10 +39,14 @@ export function wrapCalls(client: Client, hook: Hook<Record<string, string | Uin
 
 /** @internal */
 export class HandlerHooks {
+  static readonly key = 'HandlerHooks';
+
   readonly all: Hook<Request | Job>[] = [];
 }
 
 class CallHooks {
+  static readonly key = 'CallHooks';
+
   readonly all: Hook<Record<string, string | Uint8Array>>[] = [];
 
   constructor(connection: Connection) {

@@ -26,7 +26,7 @@ export function createClient(options: ConnectOptions = {}): Client {
   const WebSocket = NoWebSocket as unknown as WebSocketConstructor;
 
   const client = new Client(lacksWebSocket ? { ...options, WebSocket } : options);
-  client.connection.status.set({ state: 'connecting', isPaused: true });
+  connectionOf(client).status.set({ state: 'connecting', isPaused: true });
   return client;
 }
 

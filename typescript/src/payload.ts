@@ -23,6 +23,9 @@ interface HeadersLike {
 const TEXT_HEADER = 'Sinew-Text';
 const KIND_HEADER = 'Sinew-Kind';
 
+/** The property with which a received payload is passed on, also by another copy of the package. */
+const PACKED = Symbol.for('sinew.packed');
+
 const strictDecoder = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 const headerWriter = new Writer();
 
@@ -82,6 +85,11 @@ export abstract class Envelope extends Payload {
   /** @internal */
   get mark(): number {
     return markIn(this.rawHeaders);
+  }
+
+  /** @internal */
+  get [PACKED](): Packed {
+    return [this.payload, this.mark];
   }
 
   /** @internal */
@@ -157,7 +165,7 @@ function decode(bytes: Uint8Array, mark: number): unknown {
 /** @internal A payload that was received keeps its mark. */
 export function pack(value: unknown): Packed {
   try {
-    return value instanceof Envelope ? [value.payload, value.mark] : toPayload(value);
+    return (value as Envelope | undefined)?.[PACKED] ?? toPayload(value);
   } catch (error) {
     throw invalid(`cannot encode the payload: ${messageOf(error)}`, error);
   }

@@ -51,8 +51,11 @@ const VALID_PARENT = /^(?!ff|00.{54})[\da-f]{2}(-(?!0{32})[\da-f]{32}-(?!0{16})[
 const API = Symbol.for('opentelemetry.js.api.1');
 const SPAN = Symbol.for('OpenTelemetry Context Key SPAN');
 
-/** It is made for the first traced handler, because Node.js 20 slows all promises down once it is in use. */
-let storage: Storage | undefined;
+/** The storage is made for the first traced handler, because Node.js 20 slows all promises down once it is in use. */
+const STORAGE = Symbol.for('sinew.trace');
+
+/** All copies of the package share the storage, because a handler may use a client of another copy. */
+const shared = globalThis as { [STORAGE]?: Storage | undefined };
 
 function openTelemetry(): OpenTelemetry | undefined {
   return (globalThis as { [API]?: OpenTelemetry })[API];
@@ -60,7 +63,7 @@ function openTelemetry(): OpenTelemetry | undefined {
 
 /** False as long as the program has had no traced handler, and has not set up OpenTelemetry. */
 export function mayBeInTrace(): boolean {
-  return storage !== undefined || openTelemetry() !== undefined;
+  return shared[STORAGE] !== undefined || openTelemetry() !== undefined;
 }
 
 function traceOf(parent: string | undefined, tracestate: string | undefined): Trace | undefined {
@@ -73,7 +76,7 @@ function traceOf(parent: string | undefined, tracestate: string | undefined): Tr
 function current(): Trace | undefined {
   const span = openTelemetry()?.context?.active().getValue(SPAN)?.spanContext();
   const parent = span && `00-${span.traceId}-${span.spanId}-${span.traceFlags.toString(16).padStart(2, '0')}`;
-  return traceOf(parent, span?.traceState?.serialize()) ?? storage?.getStore();
+  return traceOf(parent, span?.traceState?.serialize()) ?? shared[STORAGE]?.getStore();
 }
 
 /** The headers of a call, message or job with the current trace, unless they or `parent` name another. */
@@ -101,11 +104,12 @@ export function handling<T>(
   work: () => Promise<T>,
 ): Promise<T> {
   const trace = source && traceOf(source.headers.traceparent, source.headers.tracestate);
-  if (trace && !storage) {
+  if (trace && !shared[STORAGE]) {
     const hooks = builtIn('node:async_hooks') as { AsyncLocalStorage: new () => Storage } | undefined;
-    storage = hooks && new hooks.AsyncLocalStorage();
+    shared[STORAGE] = hooks && new hooks.AsyncLocalStorage();
   }
 
+  const storage = shared[STORAGE];
   const run = (): Promise<T> => (storage ? storage.run(trace, work) : work());
   const api = openTelemetry();
   const contexts = api?.context;

@@ -40,7 +40,7 @@ test('servers are read as people type them', async () => {
   ]) {
     const client = connect({ WebSocket: Unconnected, servers });
     await client.close();
-    assert.deepEqual(client.connection.config.servers, expected);
+    assert.deepEqual(client.internals.connection.config.servers, expected);
   }
 });
 

@@ -25,7 +25,7 @@ test('paging backwards finds what a reader finds, on busy and on quiet topics', 
   }
 
   // The answers are a small part of the stream.
-  const received = t.mock.method(client.connection.link.frames, 'push');
+  const received = t.mock.method(client.internals.connection.link.frames, 'push');
   await readLast(client, 'chat.busy.b', 10);
   assert.ok(received.mock.calls.reduce((bytes, call) => bytes + call.arguments[0].length, 0) < 8000);
 });

@@ -153,7 +153,7 @@ test('a token is renewed at once on the open connection, and a refusal is thrown
   let current = token('ann', 600);
   const source = t.mock.fn(() => current);
   const client = open(t, node, { token: source });
-  await until(() => client.connection.renewal);
+  await until(() => client.internals.connection.renewal);
   const status = client.status.get();
 
   // The node closes the connection of a client that sends a token before the answer to the last one.

@@ -62,7 +62,7 @@ test('a page that leaves with an unanswered write has the store remember that wr
   const link = await relay(t, node);
   const client = open(t, link);
   await stream(client, 'left').create();
-  const send = t.mock.method(client.connection.link, 'send');
+  const send = t.mock.method(client.internals.connection.link, 'send');
 
   link.dropsAnswers = true;
   const write = publishDurable(client, 'left.a').catch(outcome);

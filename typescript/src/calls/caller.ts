@@ -31,6 +31,8 @@ const SMALLEST_WINDOW = 16 << 10;
 
 /** Makes the calls of a client, and repeats those for which that is safe. */
 export class Caller implements Part {
+  static readonly key = 'Caller';
+
   /** Gets the frames of other clients' calls, once this client serves a procedure. */
   onIncoming: ((frame: CallFrame, link: Link) => void) | undefined;
 

@@ -1,3 +1,4 @@
+import { shareClass } from '../copies.js';
 import { now } from '../core/alarms.js';
 import { Feed } from '../core/feed.js';
 import { AppError, messageOf } from '../errors.js';
@@ -13,6 +14,10 @@ export const BAD_ARGUMENT = 400;
 
 /** A result with headers, which a handler may return. */
 export class Reply {
+  static {
+    shareClass(this, 'Reply');
+  }
+
   constructor(
     readonly body: unknown,
     readonly headers?: HeadersInit,

@@ -1,5 +1,6 @@
 import { checkChoice, checkNumber, checkOptions, checkText } from '../check.js';
 import { type Client, connectionOf } from '../client.js';
+import { shareClass } from '../copies.js';
 import type { Connection, Part } from '../core/connection.js';
 import { nothing } from '../core/abort.js';
 import type { Link } from '../core/link.js';
@@ -59,6 +60,10 @@ export async function serve(
 
 /** A procedure that is served. Closing it withdraws the procedure, and waits for its open calls. */
 export class Serving extends Announcement {
+  static {
+    shareClass(this, 'Serving');
+  }
+
   readonly #provider: Provider;
   readonly #handler: Handler;
   readonly #serve: Omit<ControlOf<'Serve'>, 'metadata'>;
@@ -178,19 +183,21 @@ export class Serving extends Announcement {
   /** An operator names a client, so this changes all its procedures with this name and version. */
   async #setWeight(text: string): Promise<void> {
     const weight = /^\d+$/.test(text) ? Number(text) : NaN;
-    const { version } = this.#metadata;
+    const { version } = this.ownMetadata;
     const namesakes = [...this.#provider.leases.all.values()].filter(
       (lease): lease is Serving =>
-        lease instanceof Serving && lease.name === this.name && lease.#metadata.version === version && !lease.isOver,
+        lease instanceof Serving && lease.name === this.name && lease.ownMetadata.version === version && !lease.isOver,
     );
-    await Promise.all(namesakes.map((serving) => serving.#weigh(weight)));
+    await Promise.all(namesakes.map((serving) => serving.weigh(weight)));
   }
 
-  async #weigh(weight: number): Promise<void> {
-    await super.update(rolloutMetadata({ metadata: this.#metadata, weight }));
+  /** @internal It is not private, because a namesake may be from another copy of the package. */
+  async weigh(weight: number): Promise<void> {
+    await super.update(rolloutMetadata({ metadata: this.ownMetadata, weight }));
   }
 
-  get #metadata(): Record<string, string> {
+  /** @internal */
+  get ownMetadata(): Record<string, string> {
     return Object.fromEntries(this.offer.metadata);
   }
 
@@ -228,6 +235,8 @@ export class Serving extends Announcement {
 
 /** @internal The calls that a client has received. */
 export class Provider implements Part {
+  static readonly key = 'Provider';
+
   readonly open = new Map<Id, Incoming>();
 
   readonly leases: Leases;

@@ -1,5 +1,6 @@
 import type { Cancel } from './alarms.js';
 
+// eslint-disable-next-line no-restricted-syntax -- each copy may have an event listener
 const listeners = new WeakMap<AbortSignal, Set<() => void>>();
 
 export function nothing(): void {

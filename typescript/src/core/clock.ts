@@ -21,8 +21,10 @@ const ROUNDING = 2;
 
 const MIN_SUSPEND = 500;
 
+/* eslint-disable no-restricted-syntax -- only the copy that has made a client reads the clock for it */
 let suspended = 0;
 let lastLead = Infinity;
+/* eslint-enable no-restricted-syntax */
 
 /** Milliseconds that include suspends. `now()` may stop in one, and then the date gains on it. */
 export function stamp(): number {

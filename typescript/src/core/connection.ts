@@ -56,6 +56,9 @@ export interface Renewal {
   readonly problem: SinewError | undefined;
 }
 
+/** The class of a feature. Each copy of the package has its own class, so a unique `key` identifies the feature. */
+type FeatureClass<T> = (new (connection: Connection) => T) & { readonly key: string };
+
 type ControlHandler = (message: Control, link: Link) => void;
 
 /** The succession of links of one client. It passes frames and changes on to the features. */
@@ -84,7 +87,7 @@ export class Connection {
   failure: SinewError | undefined;
   failedRounds = 0;
 
-  readonly #features = new Map<unknown, unknown>();
+  readonly #features = new Map<string, unknown>();
   readonly #gates: Gate[] = [];
   readonly #controlHandlers = new Map<string, ControlHandler>();
   readonly #frameHandlers: (((body: Reader, link: Link) => void) | undefined)[] = [];
@@ -138,9 +141,10 @@ export class Connection {
   }
 
   /** Returns this connection's instance of a feature, which is made at its first use. */
-  use<T>(Feature: new (connection: Connection) => T): T {
-    if (!this.#features.has(Feature)) this.#features.set(Feature, new Feature(this));
-    return this.#features.get(Feature) as T;
+  use<T>(Feature: FeatureClass<T>): T {
+    const { key } = Feature;
+    if (!this.#features.has(key)) this.#features.set(key, new Feature(this));
+    return this.#features.get(key) as T;
   }
 
   /** Makes a gate that is also woken when the link changes or gets room. Gates are woken in the order of creation. */

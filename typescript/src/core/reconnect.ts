@@ -4,7 +4,7 @@ import { randomBytes, randomId } from '../wire/bytes.js';
 import type { Refusal } from '../wire/control.js';
 import { nothing } from './abort.js';
 import { type Alarms, now } from './alarms.js';
-import { currentLogin, dial, type Identity, type Login, type Welcome } from './dial.js';
+import { currentLogin, dial, type DialEvents, type Identity, type Login, type Welcome } from './dial.js';
 import type { Link } from './link.js';
 
 /** A connection that ends sooner counts as a failure, so that a node which drops its clients is not flooded. */
@@ -22,11 +22,10 @@ export interface ReconnectEvents {
 
 /** Tries the servers in turn, for ever. After each round it pauses for a growing, random time. */
 export class Reconnector {
-  readonly identity: Identity = { secret: randomBytes(32), instance: randomId() };
-
   /** Selects the server, modulo their number. */
   turn = 0;
 
+  readonly #identity: Identity = { secret: randomBytes(32), instance: randomId() };
   readonly #config: Config;
   readonly #alarms: Alarms;
   readonly #events: ReconnectEvents;
@@ -68,6 +67,11 @@ export class Reconnector {
     if (this.#state !== 'connected') return;
     if (now() - this.#connectedAt >= STABLE_AFTER) this.#failures = 0;
     this.#tryNext();
+  }
+
+  /** All links of a client are opened here, so they use the clock of the client's own copy of the package. */
+  dial(server: string, login: Login | undefined, events: DialEvents): Link {
+    return dial(this.#config, server, this.#identity, login, events);
   }
 
   /** Makes this link the client's connection. No attempt may be under way. */
@@ -137,7 +141,7 @@ export class Reconnector {
     const open = (login: Login | undefined): void => {
       if (isOver) return;
       limitTime('no answer');
-      link = dial(this.#config, server, this.identity, login, {
+      link = this.dial(server, login, {
         failed,
         welcome: (opened, welcome, id) => {
           finish();

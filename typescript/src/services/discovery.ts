@@ -23,6 +23,8 @@ type Lookup = ControlOf<'LookupResult' | 'LookupReported'>;
 
 /** Questions to the node, which are asked again after a reconnect. */
 export class Discovery implements Part {
+  static readonly key = 'Discovery';
+
   readonly #connection: Connection;
 
   /** The open questions of this link, each with its answer once that has come. */

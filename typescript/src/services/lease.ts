@@ -305,6 +305,8 @@ export class Announcement extends Resource {
 
 /** @internal The announcements and served procedures of a client. */
 export class Leases implements Part {
+  static readonly key = 'Leases';
+
   readonly all = new Map<number, Announcement>();
   last = 0;
 

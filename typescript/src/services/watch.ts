@@ -92,6 +92,8 @@ export class ServiceWatch extends Feed<ServiceChange | Resync> {
 
 /** @internal The watches of a client. */
 export class Watches implements Part {
+  static readonly key = 'Watches';
+
   readonly all = new Set<ServiceWatch>();
   readonly byRequest = new Map<number, ServiceWatch>();
   #last = 0;

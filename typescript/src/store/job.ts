@@ -1,3 +1,4 @@
+import { BUILD, shareClass } from '../copies.js';
 import type { SinewError } from '../errors.js';
 import type { ConsumerRef } from '../wire/streams.js';
 import { type Slot, Recorded } from './message.js';
@@ -7,6 +8,10 @@ export type JobHandler = (job: Job) => unknown;
 
 /** A handler throws it to have its job delivered again after this many milliseconds. That uses one attempt. */
 export class Retry extends Error {
+  static {
+    shareClass(this, 'Retry');
+  }
+
   override readonly name = 'Retry';
 
   constructor(
@@ -19,11 +24,20 @@ export class Retry extends Error {
 
 /** A handler throws it to make its job a dead letter at once. */
 export class GiveUp extends Error {
+  static {
+    shareClass(this, 'GiveUp');
+  }
+
   override readonly name = 'GiveUp';
 }
 
 /** One attempt at a job. */
 export class Job extends Recorded {
+  static {
+    // A transaction uses its internal members.
+    shareClass(this, `Job ${BUILD}`);
+  }
+
   /** How often the job was delivered, including this time. */
   readonly deliveries: number;
 

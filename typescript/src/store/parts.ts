@@ -1,6 +1,7 @@
 // Encodes messages, keys and jobs for storing, and turns the store's answers into results.
 
 import { checkNumber, checkTopic } from '../check.js';
+import { attach, attached } from '../copies.js';
 import { onAbort } from '../core/abort.js';
 import type { Welcome } from '../core/dial.js';
 import { cancelled, type Executed, hasCode, invalid, SinewError } from '../errors.js';
@@ -32,7 +33,6 @@ export interface Draft extends Part {
 }
 
 const scratch = new Writer();
-const lateResults = new WeakMap<SinewError, () => Promise<unknown>>();
 
 function checkSeq(option: string, value: number | undefined): number | undefined {
   return value === undefined ? undefined : checkNumber(option, value, 0, Number.MAX_SAFE_INTEGER);
@@ -200,13 +200,13 @@ export async function resultOf<T>(
 
     // The messages of a run share one error, but each has a result of its own.
     const own = new SinewError(error.code, error.message, { executed: 'maybe', cause: error.cause });
-    lateResults.set(own, () => write.final.promise.then(convert));
-    throw own;
+    throw attach(own, 'outcome', () => write.final.promise.then(convert));
   }
 }
 
 export function lateResultOf(error: unknown): Promise<unknown> {
-  return lateResults.get(error as SinewError)?.() ?? Promise.reject(error);
+  const lateResult = attached(error, 'outcome') as (() => Promise<unknown>) | undefined;
+  return lateResult?.() ?? Promise.reject(error);
 }
 
 export function abortable<T>(promise: Promise<T>, signal: AbortSignal | undefined, executed: Executed): Promise<T> {

@@ -6,7 +6,7 @@
 import { nothing } from '../core/abort.js';
 import { now } from '../core/alarms.js';
 import type { Connection, Part } from '../core/connection.js';
-import { currentLogin, dial, type Welcome } from '../core/dial.js';
+import { currentLogin, type Welcome } from '../core/dial.js';
 import type { Link } from '../core/link.js';
 import { SinewError } from '../errors.js';
 import { Reader } from '../wire/bytes.js';
@@ -58,7 +58,7 @@ class Candidate {
     const login = config.secret && (await currentLogin(config.secret));
     if (this.state === 'useless') return;
 
-    this.link = dial(config, this.server, reconnector.identity, login, {
+    this.link = reconnector.dial(this.server, login, {
       failed: this.decline,
       welcome: (link, welcome, id) => {
         this.greeting = { welcome, id };

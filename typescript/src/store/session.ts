@@ -39,6 +39,8 @@ export interface Known {
 
 /** A client's requests to the store. They are repeated through reconnects and elections. */
 export class Session implements Part {
+  static readonly key = 'Session';
+
   readonly writes: Writes;
 
   /** Writes wait here for room, in their order. */

@@ -70,7 +70,8 @@ export class Transaction extends Opaque {
 
   /** Finishes a job, which must still be open. So its results are stored once, however often it has run. */
   finish(job: Job): this {
-    if (!(job instanceof Job)) throw invalid('finish takes the job that a handler was called with');
+    if (!(job instanceof Job))
+      throw invalid('finish takes the job that a handler of this version of sinew was called with');
     return this.#add(this.#jobs, job);
   }
 

@@ -181,7 +181,7 @@ export class Subscription extends Feed<Message> {
   protected take(): Message | undefined {
     for (;;) {
       const event = this.#takeEvent();
-      if (event === undefined || event instanceof Message) return event;
+      if (event === undefined || event.type === 'message') return event;
 
       const what = event.type === 'lagged' ? `has missed ${event.missed} messages` : 'may have missed messages';
       this.#connection.warn(new SinewError('lagged', `the subscription to ${this.pattern} ${what}`));

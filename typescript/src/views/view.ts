@@ -267,6 +267,8 @@ export class LiveView<T> extends Resource implements Observable<LiveSnapshot<T>>
 
 /** @internal The live views of a client. */
 export class Views implements Part {
+  static readonly key = 'Views';
+
   readonly all = new Set<LiveView<unknown>>();
   readonly byNumber = new Map<number, LiveView<unknown>>();
   #last = 0;

@@ -180,6 +180,7 @@ export function codecOf<T>(layout: Layout<T>): Codec<T> {
       try {
         return layout.read(body);
       } catch (error) {
+        // eslint-disable-next-line no-restricted-syntax -- a codec and its layout are from one copy
         if (error instanceof UnknownVariant && error.layout === layout) return undefined;
         throw error;
       }

@@ -6,6 +6,7 @@ const ALPHABET = '123456789ABCDEFGHJKLMNPQRSTUVWXYZabcdefghijkmnopqrstuvwxyz';
 const PREFIX = 0x24_08_01_12_20n;
 
 /** Converting a key takes longer than the rest of a stored message, and neighbours mostly have the same publisher. */
+// eslint-disable-next-line no-restricted-syntax -- it is only a cache
 let last: { key: Uint8Array; id: string } | undefined;
 
 export function peerId(key: Uint8Array): string {
