@@ -1,6 +1,6 @@
 import { Opaque } from './core/opaque.js';
 import { BYTES, LIKE_JSON, MARKS, type Packed, TEXT, toPayload } from './encode.js';
-import { invalid, messageOf } from './errors.js';
+import { invalid, messageOf, SinewError } from './errors.js';
 import { parse } from './json.js';
 import { detached, EMPTY, textAt, utf8, Writer } from './wire/bytes.js';
 import { type Entry, readHeaders, writeHeader } from './wire/runs.js';
@@ -77,6 +77,8 @@ export abstract class Envelope extends Payload {
    * The value that was sent: a string, bytes, or parsed JSON. The type is not checked.
    *
    * If the sender has not marked it, an empty payload is `undefined`, valid JSON is parsed, and other UTF-8 is a string.
+   *
+   * @throws SinewError if the JSON has an integer of more than 4,300 digits.
    */
   value<T = unknown>(): T {
     return decode(this.bytes, this.mark) as T;
@@ -157,8 +159,12 @@ function decode(bytes: Uint8Array, mark: number): unknown {
 
   try {
     return LIKE_JSON.test(text) ? parse(text) : text;
-  } catch {
-    return text;
+  } catch (cause) {
+    if (cause instanceof SyntaxError) return text;
+    throw new SinewError('invalid-argument', `cannot read the payload: ${messageOf(cause)}`, {
+      executed: 'yes',
+      cause,
+    });
   }
 }
 

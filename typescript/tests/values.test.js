@@ -59,6 +59,29 @@ test('any other value is written as JSON.stringify writes it', async (t) => {
   assert.equal(await client.call('written', [new Uint8Array([255]).buffer, 1n]), '["/w==",1]');
 });
 
+test('JSON arrives as a value or fails, and never arrives as text', async (t) => {
+  const client = open(t, node);
+  await serve(client, 'kind', (request) => typeof request.value());
+
+  const received = client.subscribe('unmarked');
+  const read = async (json) => {
+    await node.sinew('pub', 'unmarked', json);
+    return (await take(received, 1))[0];
+  };
+  await received.ready();
+
+  assert.equal(
+    await client.call('kind', { id: 2n ** 60n, text: '\n'.repeat(5_000_000) }, { timeout: 60_000 }),
+    'object',
+  );
+  assert.equal(typeof (await read(`${'['.repeat(50_000)}${2n ** 60n}${']'.repeat(50_000)}`)).value(), 'object');
+  assert.equal((await read('{"unfinished":')).value(), '{"unfinished":');
+
+  const long = await read(`{"n":${'7'.repeat(4301)}}`);
+  assert.throws(() => long.value(), { code: 'invalid-argument', executed: 'yes', message: /n: .* 4300 digits/ });
+  await assert.rejects(client.call('kind', long), { appCode: 400, message: /n: .* 4300 digits/ });
+});
+
 test('a cache keeps equal payloads with different marks apart', async (t) => {
   const client = open(t, node);
   await serve(client, 'cached', (request) => [inspect(request.value())], { cache: { ttl: 60_000 } });

@@ -30,9 +30,21 @@ class Argument extends Body {
     try {
       return super.json<T>();
     } catch (error) {
-      throw error instanceof AppError ? error : new AppError(BAD_ARGUMENT, `invalid argument: ${messageOf(error)}`);
+      throw badArgument(error);
     }
   }
+
+  override value<T = unknown>(): T {
+    try {
+      return super.value<T>();
+    } catch (error) {
+      throw badArgument(error);
+    }
+  }
+}
+
+function badArgument(error: unknown): AppError {
+  return error instanceof AppError ? error : new AppError(BAD_ARGUMENT, `invalid argument: ${messageOf(error)}`);
 }
 
 /** The stream of a caller. It ends normally only if it is complete. */
