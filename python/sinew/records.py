@@ -136,7 +136,7 @@ class Answer(Generic[Result]):
     error: Error | None
     _result: Any
     instance: int | None = None
-    """Tells apart the clients that share the identity `provider`. `None` from a node of 0.1.7."""
+    """Tells apart the clients that share the identity `provider`. `None` if the answer stands for a silent node."""
 
     @property
     def result(self) -> Result:

@@ -47,7 +47,6 @@ impl Shared {
             // The new writer checks for frames as soon as it starts, so it needs no wake-up.
             state.writer_waits = false;
             state.max_frame = self.config.frame_limits.run.min(sinew_wire::FrameLimits::default().run);
-            state.features = welcome.features;
             state.node = Some(welcome.node);
             state.streams.attach();
             let window = state.link_window();

@@ -9,7 +9,7 @@ use hashbrown::HashMap;
 use parking_lot::Mutex;
 use sinew_core::{KnownClock, SendWindow};
 use sinew_wire::entry::EntryLimits;
-use sinew_wire::{Control, Features, PeerId, Refusal, encode_control};
+use sinew_wire::{Control, PeerId, Refusal, encode_control};
 use tokio::sync::futures::Notified;
 use tokio::sync::{Notify, Semaphore, broadcast, oneshot};
 use tokio_util::sync::CancellationToken;
@@ -122,8 +122,6 @@ pub(crate) struct State {
     pub(crate) limits: EntryLimits,
     /// Largest frame that the node may send, in bytes, unless it holds one large message.
     pub(crate) max_frame: usize,
-    /// The features of the current link.
-    pub(crate) features: Features,
     /// The node of the current or last link.
     pub(crate) node: Option<PeerId>,
     /// The number of blocked senders.

@@ -11,11 +11,11 @@ use sinew_connection::Channel;
 use sinew_core::Budget;
 use sinew_observe::{Health, Readings, Scope};
 use sinew_overlay::BootstrapStatus;
-use sinew_peers::{NodeInfo, PeerInfo, Standing};
+use sinew_peers::{PeerInfo, Standing};
 use sinew_pubsub::PubSub;
 use sinew_replica::serve::{Settle, Streams};
 use sinew_replica::{Addresses, Log, LogConfig, Network, NodeLocation, Outage, Peer, PeerPath, Tag};
-use sinew_wire::{Features, PeerId};
+use sinew_wire::PeerId;
 use tokio_util::sync::DropGuard;
 
 use crate::Settings;
@@ -168,8 +168,7 @@ impl Network for LogNetwork {
     fn peers(&self) -> Vec<Peer> {
         let up = self.others.mesh.peers().into_iter().map(|peer| (peer.info, peer.name, true));
         let all = up.chain(self.others.mesh.lost_peers().into_iter().map(|peer| (peer.info, peer.name, false)));
-        let has_streams = |info: &NodeInfo| Features(info.features).contains(Features::STREAMS);
-        all.filter(|(info, ..)| has_streams(info)).map(|(info, name, up)| peer(info.peer, name, up)).collect()
+        all.map(|(info, name, up)| peer(info.peer, name, up)).collect()
     }
 
     fn tagged(&self, tag: Tag) -> Vec<(Peer, String)> {
@@ -184,11 +183,6 @@ impl Network for LogNetwork {
     fn without_disk(&self) -> Vec<PeerId> {
         // A node with a data directory saves its key there.
         self.others.mesh.with_unsaved_key()
-    }
-
-    fn features(&self, node: PeerId) -> Option<Features> {
-        let member = self.others.mesh.some_members(&[node], 1).pop().filter(|info| info.peer == node);
-        member.map(|info| Features(info.features))
     }
 
     fn changes(&self) -> tokio::sync::watch::Receiver<()> {

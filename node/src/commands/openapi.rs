@@ -79,7 +79,7 @@ async fn schema_of(client: &Client, instances: &[&ServiceInstance], limit: Durat
         match client.describe(instance, limit).await {
             Ok(description) => return Ok(Some(description.schema.unwrap_or_default())),
             Err(CallError::NoProvider { .. }) => {}
-            // It is of release 0.1.7, or behind an uplink.
+            // Its SDK cannot describe it, or it is behind an uplink.
             Err(CallError::Refused(Refusal::Unavailable(_))) => without_schema = Some(Schema::default()),
             Err(error) if failures.len() + 1 == MAX_FAILURES => bail!(error),
             Err(error) => failures.push(error),

@@ -49,7 +49,7 @@ fn path_with_relay(row: &Peer) -> String {
     plain_path(&relay_name(row).map_or_else(|| path.to_owned(), |relay| format!("{path} via {relay}")))
 }
 
-/// The node that carries the traffic to the node of this row. Releases before 0.1.7 do not name it.
+/// The node that carries the traffic to the node of this row.
 pub(super) fn relay_name(row: &Peer) -> Option<String> {
     row.traffic.as_ref()?.relay.as_ref().map(node_name)
 }

@@ -33,8 +33,6 @@ pub enum NodeState {
     Silent,
     /// It has failed or left.
     Down,
-    /// Its version has no access control. Only a node of release 0.1.7 can have such a member.
-    Outdated,
 }
 
 /// The state of one node. The fields after `state` are empty unless it has answered.

@@ -390,7 +390,7 @@ pub(crate) async fn accept(
     established(connection.clone(), send, receive, Some(Arc::clone(&configs.windows)), configs.windows.share())
 }
 
-/// For a peer whose first packet has no [`Mark`], such as a node of 0.1.7.
+/// For a peer whose first packet has no [`Mark`], such as a node that is too old, and has to learn why it is refused.
 async fn wants_overlay(connecting: &mut Connecting) -> Result<bool, LinkError> {
     let hello = connecting.handshake_data().await.map_err(error_of)?.downcast::<HandshakeData>();
     Ok(hello.is_ok_and(|hello| hello.protocol.as_deref() == Some(OVERLAY_ALPN)))

@@ -92,10 +92,13 @@ impl Features {
     /// [`crate::stream::Request::Latest`], [`crate::stream::Request::Keys`], and format 9 of the log.
     pub const RELEASE_0_2_0: Self = Self(1 << 57);
 
+    /// All that release 0.3.0 adds, for clients and between nodes.
+    pub const RELEASE_0_3_0: Self = Self(1 << 56);
+
     /// The client answers no request that its subscriptions get. Not among [`Features::OURS`].
     pub const WATCHER: Self = Self(1 << 36);
 
-    /// Features that every supported node has, so this release does not test them. Release 0.1.7 does.
+    /// Features that every supported node has, so this release does not test them. Older clients do.
     const COMMON: Self = Self(0x2834_680a_e91f_b800);
 
     /// All features of this version.
@@ -115,6 +118,7 @@ impl Features {
         .with(Self::VIEWS)
         .with(Self::RELEASE_0_1_7)
         .with(Self::RELEASE_0_2_0)
+        .with(Self::RELEASE_0_3_0)
         .with(Self::REPLIES)
         .with(Self::IMPORTS)
         .with(Self::UNCOUNTED_GAPS)
@@ -137,6 +141,6 @@ mod tests {
 
     #[test]
     fn every_feature_of_the_last_release_is_still_announced() {
-        assert!(Features::OURS.contains(Features(0xfc35_690f_ef1f_ffdf)));
+        assert!(Features::OURS.contains(Features(0xfe35_690f_ef1f_ffdf)));
     }
 }

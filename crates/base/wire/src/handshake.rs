@@ -22,13 +22,13 @@ pub enum Role {
 /// The text has no subject, so that it can follow "the node is" or "the leaf plant-1 is". It names no version of the
 /// peer, because not every release reports its own correctly.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("older than 0.1.7: upgrade it to 0.1.7 first, or stop all nodes and upgrade them together")]
+#[error("older than 0.2.0: upgrade it to 0.2.0 first, or stop all nodes and upgrade them together")]
 pub struct TooOld;
 
 impl TooOld {
     /// Checks the features of a node or leaf. One that passes has all features that nodes use between each other.
     pub const fn check(features: Features) -> Result<(), Self> {
-        if features.contains(Features::RELEASE_0_1_7) { Ok(()) } else { Err(Self) }
+        if features.contains(Features::RELEASE_0_2_0) { Ok(()) } else { Err(Self) }
     }
 }
 
@@ -65,7 +65,7 @@ impl Hello {
         if self.version < PROTOCOL_VERSION {
             return Err(Refusal::Version { node: PROTOCOL_VERSION });
         }
-        if crate::stream::is_stored_by_sender(self.instance) {
+        if self.instance == crate::stream::DURABLE_INSTANCE {
             return Err(Refusal::Protocol("this instance number is reserved".to_owned()));
         }
         if self.realm != realm {

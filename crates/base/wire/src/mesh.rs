@@ -159,7 +159,7 @@ pub enum MeshControl {
         /// At most [`MeshControl::MAX_BODY`] bytes. Empty if the question is refused.
         body: Vec<u8>,
     },
-    /// To a node with [`crate::Features::RELEASE_0_2_0`]: a [`MeshControl::Hold`] that only these patterns have caused.
+    /// A [`MeshControl::Hold`] that only these patterns have caused.
     /// A node that can [pause](crate::Control::Paused) its client on them goes on forwarding that client's runs.
     HoldPatterns {
         /// The publisher.

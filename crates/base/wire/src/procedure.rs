@@ -2,7 +2,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::label::check_service;
 use crate::service::check_metadata;
-use crate::{DecodeError, Features, MAX_VARY};
+use crate::{DecodeError, MAX_VARY};
 
 /// Announces a procedure that the client serves: a service that can be called. Answered, renewed and withdrawn as
 /// [`crate::Announce`] is.
@@ -45,12 +45,6 @@ impl Procedure {
     pub fn validate(&self) -> Result<(), DecodeError> {
         self.cache.as_ref().map_or(Ok(()), CachePolicy::validate)
     }
-
-    /// The procedure as a node with these features may know it. The cache of a node of 0.1.7 ignores logins and marks.
-    #[must_use]
-    pub fn for_node(&self, features: Features) -> Self {
-        Self { cache: self.cache.clone().filter(|_| features.contains(Features::RELEASE_0_2_0)), ..*self }
-    }
 }
 
 /// How the results of a procedure may be cached. A result belongs to the login that has called, unless it is
@@ -68,8 +62,7 @@ pub struct CachePolicy {
 }
 
 impl CachePolicy {
-    /// The entry of [`Self::vary`] that marks shared results. No call has such a header, so for a node of 0.1.7 it
-    /// changes nothing.
+    /// The entry of [`Self::vary`] that marks shared results. No call has such a header.
     const SHARED: &str = "$shared";
 
     /// Declares that a result is the same for all callers, so that one login may get a result that was computed for

@@ -6,8 +6,6 @@
 //! 1 Offer     cause u8 | time u64 | node [32] | topic_len u16 | topic
 //! 2 Want      cause u8 | topic_len u16 | topic
 //! 3 Compare   with_recent u8 | sum u64
-//! 4 Digest    with_recent u8 | 256 sums u64
-//! 5 Repaired
 //! 6 Flush     number u64
 //! 7 Flushed   number u64
 //! 8 HandOver
@@ -18,7 +16,7 @@
 //! place       walk u32 | topic_len u16 | topic
 //! ```
 //!
-//! Only nodes with [`crate::Features::RELEASE_0_2_0`] may get the kinds 10 and 11.
+//! Earlier releases have used the kinds 4 and 5, so don't give them a new meaning.
 
 use bytes::{BufMut, BytesMut};
 
@@ -79,15 +77,6 @@ pub enum Note<'a> {
         /// The total of the sender's digest.
         sum: u64,
     },
-    /// Accepts a repair from a node that cannot answer a [`Note::List`].
-    Digest {
-        /// As in the offer.
-        with_recent: bool,
-        /// The sender's digest.
-        sums: &'a [[u8; 8]; 256],
-    },
-    /// Ends the answer to a [`Note::Digest`].
-    Repaired,
     /// Asks for a [`Note::Flushed`] with this number, which is never 0.
     Flush(u64),
     /// Follows all messages that were queued when the [`Note::Flush`] arrived.
@@ -140,11 +129,6 @@ impl<'a> Note<'a> {
                 out.put_slice(&[3, with_recent.into()]);
                 out.put_u64_le(sum);
             }
-            Self::Digest { with_recent, sums } => {
-                out.put_slice(&[4, with_recent.into()]);
-                out.put_slice(sums.as_flattened());
-            }
-            Self::Repaired => out.put_u8(5),
             Self::Flush(number) => {
                 out.put_u8(6);
                 out.put_u64_le(number);
@@ -191,8 +175,6 @@ impl<'a> Note<'a> {
             }
             2 => Self::Want(cause(&mut cursor)?, topic(&mut cursor)?),
             3 => Self::Compare { with_recent: cursor.u8()? != 0, sum: cursor.u64()? },
-            4 => Self::Digest { with_recent: cursor.u8()? != 0, sums: sums(&mut cursor)? },
-            5 => Self::Repaired,
             6 => Self::Flush(cursor.u64()?),
             7 => Self::Flushed(cursor.u64()?),
             8 => Self::HandOver,

@@ -158,7 +158,7 @@ impl CallBuilder {
     }
 
     /// Calls only providers of this [version](crate::ServeBuilder::version), which has 1 to 128 bytes. If there is none,
-    /// the call fails with [`CallError::NoProvider`]. If this client's node is older than release 0.2.0, it is refused.
+    /// the call fails with [`CallError::NoProvider`].
     pub fn version(mut self, version: impl AsRef<str>) -> Self {
         self.remove_header(VERSION_HEADER);
         self.header(VERSION_HEADER, version.as_ref())

@@ -19,7 +19,7 @@ impl Client {
     /// Cancel safe.
     ///
     /// # Errors
-    /// As [`CallBuilder::send`]. [`CallError::Refused`] if the instance or a node is older than release 0.2.0, and
+    /// As [`CallBuilder::send`]. [`CallError::Refused`] if the instance's SDK is older than release 0.2.0, and
     /// [`CallError::NoProvider`] if the instance is gone or is no procedure.
     pub async fn describe(&self, instance: &ServiceInstance, deadline: Duration) -> Result<Description, CallError> {
         self.inquiring(instance, Inquiry::Describe).deadline(deadline).inquire(Bytes::new()).await?.json()

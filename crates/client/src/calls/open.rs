@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
 use sinew_wire::call::{Flags, Inquiry, MAX_CHUNK, Request, Strategy, encode_cancel};
-use sinew_wire::{Features, Headers, Limit, PeerId, Refusal, rollout};
+use sinew_wire::{Headers, Limit, PeerId, Refusal, rollout};
 use tokio::time::Instant;
 use tracing::Span;
 
@@ -97,17 +97,6 @@ impl CallSpec<'_> {
     /// The version that the call asks for. An invalid one counts as empty, and the node refuses it.
     pub(crate) fn version(&self) -> Option<&str> {
         rollout::requested_version(Headers::decode(self.headers).unwrap_or_default()).unwrap_or(Some(""))
-    }
-
-    /// Fails if a node of 0.1.7 could not read the call, or would send it to any version.
-    fn check_for_old_node(&self) -> Result<(), CallError> {
-        let what = match (self.options.inquiry, self.version()) {
-            (None, None) => return Ok(()),
-            (None, Some(_)) => "a call for a version",
-            (Some(Inquiry::Describe), _) => "the description of an instance",
-            (Some(Inquiry::SetWeight), _) => "a change of a weight",
-        };
-        Err(CallError::Refused(Refusal::Unavailable(format!("{what} needs a node of release 0.2.0"))))
     }
 
     /// Makes the call and waits for its result. Resends it after a lost link if that is safe.
@@ -415,7 +404,6 @@ impl State {
         match self.phase {
             LinkPhase::Closing | LinkPhase::Closed => return Err(self.end_error(CallError::Closed, CallError::Refused)),
             _ if !self.has_room() => return Ok(None),
-            _ if !self.features.contains(Features::RELEASE_0_2_0) => spec.check_for_old_node()?,
             _ => {}
         }
         if !self.turns.admit((self.calls.last + 1, true), spec.body.len().min(MAX_CHUNK)) {

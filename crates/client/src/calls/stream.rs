@@ -152,7 +152,7 @@ pub struct GatheredAnswer {
     /// The provider.
     pub provider: PeerId,
     /// Its [instance number](crate::ServiceInstance::instance), which tells apart the providers that share a login. `None`
-    /// if the answer stands for a silent node, or if this client's node is older than release 0.2.0.
+    /// if the answer stands for a silent node.
     pub instance: Option<u64>,
     /// Its result.
     pub result: Result<Bytes, CallError>,

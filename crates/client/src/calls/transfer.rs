@@ -249,7 +249,7 @@ impl<E> ItemWriter<E> {
             return Ok(PartSent::NoCredit);
         }
         let side = if self.pipe.caller { DataFlags::CALLER } else { DataFlags::default() };
-        let flags = side.with(if len == bytes.len() { end } else { more }).for_peer(state.features);
+        let flags = side.with(if len == bytes.len() { end } else { more });
         state.batch.frames(|out| Data { call: self.pipe.call, flags, body: &bytes[..len] }.encode(out));
         state.turns.record(call, len);
         Ok(PartSent::Yes(len))

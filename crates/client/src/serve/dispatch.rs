@@ -129,8 +129,7 @@ impl State {
             until: (!is_endless).then_some(deadline),
             caller: request.caller,
             login: str::from_utf8(request.key).ok().filter(|name| !name.is_empty()).map(str::to_owned),
-            // A node of 0.1.7 does not say so, but only a realm with an access list has logins.
-            hides_failures: request.hides_failures || !request.key.is_empty(),
+            hides_failures: request.hides_failures,
             extra_credit: window.saturating_sub(credit),
             headers,
             body,

@@ -52,7 +52,7 @@ impl State {
 
         tracing::info!(procedure = named.name, weight, "an operator has changed the weight");
         changed.iter().for_each(|(_, procedure)| procedure.set_weight(weight));
-        let frames: Vec<_> = changed.iter().flat_map(|(lease, _)| lease.request(self.features)).collect();
+        let frames: Vec<_> = changed.iter().flat_map(|(lease, _)| lease.request()).collect();
         frames.iter().for_each(|frame| self.send_if_up(frame));
         Ok(())
     }

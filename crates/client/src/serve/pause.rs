@@ -43,7 +43,7 @@ impl State {
 
     fn resume(&mut self) {
         for (number, lease) in std::mem::take(&mut self.paused_leases) {
-            lease.request(self.features).iter().for_each(|frame| self.send_if_up(frame));
+            lease.request().iter().for_each(|frame| self.send_if_up(frame));
             self.leases.insert(number, lease);
             self.report_held(number);
         }

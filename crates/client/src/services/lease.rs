@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use sinew_connection::clock;
-use sinew_wire::{Announce, Control, Features, Limit, Refusal, Serve, rollout};
+use sinew_wire::{Announce, Control, Limit, Refusal, Serve, rollout};
 use tokio::sync::{Notify, oneshot};
 
 use crate::clock::wait_for;
@@ -112,18 +112,17 @@ impl Lease {
         }
     }
 
-    /// The frames that request the lease from a node with these features. Call it under the client's lock, so that the
-    /// versions are sent in their order.
-    pub(crate) fn request(&self, features: Features) -> [Control; 2] {
+    /// The frames that request the lease. Call it under the client's lock, so that the versions are sent in their order.
+    pub(crate) fn request(&self) -> [Control; 2] {
         let age_ms = u64::try_from(clock::since(*self.changed.lock()).as_millis()).unwrap_or(u64::MAX);
-        [Control::LeaseVersion { version: next_version(), age_ms }, self.announcement(features)]
+        [Control::LeaseVersion { version: next_version(), age_ms }, self.announcement()]
     }
 
-    fn announcement(&self, features: Features) -> Control {
+    fn announcement(&self) -> Control {
         let (announce, shows_login) = match &self.offer {
             Offer::Service(announce, shows_login) => (announce, *shows_login),
             Offer::Procedure(serve, procedure) => {
-                let mut serve = Serve { procedure: serve.procedure.for_node(features), ..serve.clone() };
+                let mut serve = serve.clone();
                 rollout::set_weight(&mut serve.metadata, procedure.weight());
                 return Control::Serve(serve);
             }
@@ -256,7 +255,7 @@ impl Lease {
     }
 
     /// Returns the frames that renew or request the lease, if that is due.
-    pub(crate) fn frames_if_due(&self, features: Features, now: Instant) -> Vec<Control> {
+    pub(crate) fn frames_if_due(&self, now: Instant) -> Vec<Control> {
         let mut state = self.state.lock();
         if state.due.is_none_or(|due| due > now) {
             return Vec::new();
@@ -266,7 +265,7 @@ impl Lease {
         state.due = Some(now + (state.ttl / 3).max(TTL.0 / 3));
         match state.standing.phase {
             Phase::Active => vec![Control::Renew { lease }],
-            Phase::Resuming => self.request(features).into(),
+            Phase::Resuming => self.request().into(),
             Phase::Asked | Phase::Ended => {
                 state.due = None;
                 Vec::new()

@@ -20,7 +20,7 @@ impl State {
     /// Requests all leases on a new link, and has the nodes end those of the earlier links.
     pub(crate) fn resume_leases(&mut self) {
         let version = next_version();
-        for frame in self.leases.values().flat_map(|lease| lease.request(self.features)) {
+        for frame in self.leases.values().flat_map(|lease| lease.request()) {
             self.batch.control(&frame);
         }
 
@@ -36,13 +36,13 @@ impl Shared {
     pub(crate) async fn offer(&self, offer: Offer) -> Result<(Arc<Lease>, Granted), AnnounceError> {
         let (answer, granted) = oneshot::channel();
         let register = |state: &mut State| {
-            let State { last_lease, leases, withdrawals, serving, batch, features, .. } = state;
+            let State { last_lease, leases, withdrawals, serving, batch, .. } = state;
             // A withdrawn procedure keeps its number while it has open calls.
             let number = next_number(last_lease, |n| {
                 leases.contains_key(n) || withdrawals.contains_key(n) || serving.procedures.contains_key(n)
             });
             let lease = Arc::new(Lease::new(number, offer, answer));
-            lease.request(*features).iter().for_each(|frame| batch.control(frame));
+            lease.request().iter().for_each(|frame| batch.control(frame));
             if let Offer::Procedure(_, procedure) = &lease.offer {
                 serving.procedures.insert(number, Arc::clone(procedure));
             }
@@ -74,7 +74,7 @@ impl Shared {
             let is_sent = state.leases.contains_key(&lease.number) && state.phase == LinkPhase::Up;
             lease.apply_update(is_sent);
             if is_sent {
-                lease.request(state.features).iter().for_each(|frame| state.batch.control(frame));
+                lease.request().iter().for_each(|frame| state.batch.control(frame));
             }
             Ok(Some(()))
         };
@@ -105,9 +105,7 @@ impl Shared {
             let lease = Arc::clone(state.leases.get(&number)?);
             let refusal = reason_for_end(refusal);
             match lease.refused(&refusal, clock::now()) {
-                AfterRefusal::RetryNow => {
-                    lease.request(state.features).iter().for_each(|frame| state.send_if_up(frame))
-                }
+                AfterRefusal::RetryNow => lease.request().iter().for_each(|frame| state.send_if_up(frame)),
                 AfterRefusal::RetryLater => {}
                 AfterRefusal::Denied => return Some((lease, refusal)),
                 outcome @ (AfterRefusal::Refused | AfterRefusal::Lost) => {
@@ -128,7 +126,7 @@ impl Shared {
         self.with(|state| {
             if state.phase == LinkPhase::Up {
                 for lease in state.leases.values() {
-                    for control in lease.frames_if_due(state.features, now) {
+                    for control in lease.frames_if_due(now) {
                         state.batch.control(&control);
                     }
                 }

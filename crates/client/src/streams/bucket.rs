@@ -187,17 +187,9 @@ impl Bucket {
         let info = self.client.current_info(&self.name).await?;
         check_kind(&info, StreamKind::Bucket)?;
 
-        match self.list_keys(&info, pattern).await {
-            // The node or its replica is of 0.1.7. Any other cause makes this read fail too.
-            Err(StreamError::Rejected(Rejection::Store(_))) => {
-                Ok(self.values(info, pattern).await?.into_iter().map(|entry| entry.key).collect())
-            }
-            Ok(keys) => {
-                check_copy(self.client.shared(), &self.name).await;
-                Ok(keys)
-            }
-            failed => failed,
-        }
+        let keys = self.list_keys(&info, pattern).await?;
+        check_copy(self.client.shared(), &self.name).await;
+        Ok(keys)
     }
 
     /// Like [`Bucket::entries`], but possibly outdated if no leader answers. That counts in [`Client::stale_reads`].

@@ -116,7 +116,6 @@ impl Shared {
             if state.phase != LinkPhase::Up {
                 return Err(StreamError::from(Rejection::Unavailable(NOT_CONNECTED.to_owned())));
             }
-            let request = &*request.for_peer(state.features)?;
             let id = state.streams.add_read(request, read);
             state.batch.frames(|out| stream::encode_frame(id, request, entries, out));
             Ok(id)

@@ -125,12 +125,23 @@ pub(crate) struct Holds {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Note {
     /// `origin` asks all members to confirm that they hold this state of it.
-    Request { origin: PeerId, round: u64, state: Holds },
+    Request {
+        origin: PeerId,
+        round: u64,
+        state: Holds,
+    },
     /// These members do. `round` is the latest that the sender has heard of.
-    Receipts { origin: PeerId, round: u64, state: Holds, members: Vec<u64> },
+    Receipts {
+        origin: PeerId,
+        round: u64,
+        state: Holds,
+        members: Vec<u64>,
+    },
     /// The sender has sent its record to all its members. `members` is the hash of them and itself.
-    Broadcast { members: u64, wants_confirmation: bool },
-    /// Only for members with the feature `RELEASE_0_2_0`.
+    Broadcast {
+        members: u64,
+        wants_confirmation: bool,
+    },
     Tree(TreeNote),
 }
 

@@ -28,6 +28,4 @@ pub struct Approach {
     pub is_thin: bool,
     /// Its [listeners for clients](crate::client_addresses), which also take links.
     pub clients: Vec<Address>,
-    /// Whether the sockets of its overlay take links too. Those of 0.1.7 don't.
-    pub takes_mesh_links: bool,
 }

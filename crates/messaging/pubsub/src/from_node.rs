@@ -12,8 +12,8 @@ use sinew_wire::MAX_LARGE_PAYLOAD;
 use sinew_wire::entry::EntryLimits;
 use sinew_wire::forward::{Flags, ForwardHeader, GroupList};
 use sinew_wire::piece::PieceHeader;
-use sinew_wire::stream::is_stored_by_sender;
-use sinew_wire::{Features, MeshControl, Refusal};
+use sinew_wire::stream::DURABLE_INSTANCE;
+use sinew_wire::{MeshControl, Refusal};
 use tokio::sync::Notify;
 use tracing::warn;
 
@@ -77,8 +77,6 @@ pub struct Inbound {
     blocked: usize,
     /// Blocked and parked entry bytes of all publishers.
     pending: u64,
-    /// Whether the node understands a hold with patterns.
-    may_pause: bool,
     woken: Arc<Notify>,
     /// See [`Inbound::has_searched`].
     searched: bool,
@@ -119,7 +117,6 @@ impl PubSub {
             due: None,
             blocked: 0,
             pending: 0,
-            may_pause: false,
             woken: Arc::default(),
             searched: false,
             groups: Arc::default(),
@@ -141,10 +138,9 @@ impl Inbound {
         self.received
     }
 
-    /// Takes the features that the node has announced on its link.
-    pub fn set_features(&mut self, features: Features) {
-        self.may_pause = features.contains(Features::RELEASE_0_2_0);
-        if self.remote.features.set(features).is_ok() {
+    /// Records that the node has a link.
+    pub fn note_link(&self) {
+        if !self.remote.has_linked.swap(true, std::sync::atomic::Ordering::Relaxed) {
             self.hub.spread.lock().wake();
         }
     }
@@ -187,10 +183,8 @@ impl Inbound {
         let source = self.origins.get_or_insert_mut_ref(&origin, || {
             let sender = Sender::Node(Arc::clone(remote));
             let mut publisher = Publisher::new(Arc::clone(hub), Arc::new(origin.clone()), sender, Arc::clone(woken));
-            if self.may_pause {
-                // The node's whole queue may still arrive. `BLOCKED_SHARE` bounds that.
-                publisher.allow_pauses(usize::MAX);
-            }
+            // The node's whole queue may still arrive. `BLOCKED_SHARE` bounds that.
+            publisher.allow_pauses(usize::MAX);
             RemotePublisher {
                 publisher,
                 pending: 0,
@@ -232,7 +226,7 @@ impl Inbound {
             direct: header.flags.contains(Flags::DIRECT),
             groups: Arc::clone(&self.groups),
             passed_on: header.flags.contains(Flags::PASSED_ON),
-            stored: header.flags.contains(Flags::STORED) || is_stored_by_sender(origin.instance),
+            stored: header.flags.contains(Flags::STORED) || origin.instance == DURABLE_INSTANCE,
         };
         let submission = Submission {
             run,

@@ -16,8 +16,8 @@ pub(crate) mod stats;
 mod thinning;
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use bytes::Bytes;
@@ -28,7 +28,7 @@ use sinew_core::{Batch, Limits, Overgranted};
 use sinew_observe::DropReason;
 use sinew_topic::Pattern;
 use sinew_wire::piece::PieceHeader;
-use sinew_wire::{Features, MeshControl, PeerId, encode_mesh};
+use sinew_wire::{MeshControl, PeerId, encode_mesh};
 use tokio::sync::Notify;
 
 use crate::confirm::{PendingAck, PendingAcks};
@@ -68,7 +68,7 @@ pub struct Remote {
     /// The newest version of its interest that has arrived here.
     known: AtomicU64,
     /// Set by the first link.
-    pub(crate) features: OnceLock<Features>,
+    pub(crate) has_linked: AtomicBool,
     state: Mutex<State>,
     /// Its patterns, with their keys in the shards. `None` after the node was removed.
     pub(crate) interests: Mutex<Option<HashMap<Pattern, u64>>>,
@@ -146,7 +146,7 @@ impl Remote {
             unattributed: AtomicU64::new(0),
             away: AtomicBool::new(false),
             known: AtomicU64::new(0),
-            features: OnceLock::new(),
+            has_linked: AtomicBool::new(false),
             state: Mutex::new(state),
             interests: Mutex::new(Some(HashMap::new())),
             has_lost_interest: AtomicBool::new(false),
@@ -169,11 +169,6 @@ impl Remote {
     /// An empty set of recipients on that node, marked with the known version of its interest.
     pub(crate) fn no_recipients(&self) -> Recipients {
         Recipients { known: self.known.load(Ordering::Relaxed), ..Recipients::default() }
-    }
-
-    /// Whether the node can list the stamps of its retained values. `None` before the first link.
-    pub(crate) fn lists_stamps(&self) -> Option<bool> {
-        self.features.get().map(|features| features.contains(Features::RELEASE_0_2_0))
     }
 
     pub(crate) fn is_away(&self) -> bool {

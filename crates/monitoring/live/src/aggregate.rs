@@ -148,7 +148,7 @@ impl Aggregate {
             intake: Intake { forged: local.forged, depth: local.depth, capacity: local.capacity, ..self.intake() },
             windows: self.windows.frame(now),
             nodes: self.nodes.frame(now),
-            mesh: Some(local.mesh.clone()),
+            mesh: local.mesh.clone(),
             services: local.services.iter().take(MAX_SERVICES).cloned().collect(),
             topics: local.topics.iter().take(MAX_TOPICS).cloned().collect(),
             clients: self.nodes.top(|node| &node.clients, |client| (client.missed, client.queued), MAX_CLIENTS, now),

@@ -45,9 +45,8 @@ pub struct Frame {
     pub windows: Windows,
     /// The nodes that have reported, sorted by id.
     pub nodes: Vec<Node>,
-    /// What the node knows of the members that it cannot reach. `None` from a node of 0.1.7.
-    #[serde(default)]
-    pub mesh: Option<Mesh>,
+    /// What the node knows of the members that it cannot reach.
+    pub mesh: Mesh,
     /// Services of the realm.
     pub services: Vec<Service>,
     /// Topics that clients of this node publish on.

@@ -156,9 +156,8 @@ declare! {
         /// one replica spreads to it. The leader's value counts.
         store_heal_after as "store.heal_after": Duration = secs(600), TIME in secs(1)..=secs(365 * 86_400);
         /// Whether the realm has streams. With `true`, a node that knows none holds its acknowledgements until a member
-        /// names them, and a new node is not ready until it has reached its realm. Set it on every node once there is a
-        /// stream. `restore` also keeps the realm from creating a store while it waits for a backup. With `false`, a new
-        /// node does not wait for its addresses to join.
+        /// names them, and a new node is not ready until it has reached its realm. `restore` also keeps the realm from
+        /// creating a store while it waits for a backup. With `false`, a new node does not wait for its addresses to join.
         store_expected as "store.expected": Option<bool> = None, EXPECTED, set set_expected, get get_expected;
         /// Where NATS, MQTT and HTTP clients connect. The schemes are `nats`, `nats+tls`, `mqtt`, `mqtts`, `http` and
         /// `https`; the last two include WebSocket. You can also put these URLs in the top-level `listen`.

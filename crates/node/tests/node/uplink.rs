@@ -8,13 +8,13 @@ use sinew_connection::{Channel, Greeting};
 use sinew_link::{Address, Dialer, Identity, LinkConfig, Listener};
 use sinew_node::{Node, Settings};
 use sinew_peers::UPLINK_CHANNEL;
-use sinew_uplink::message::{FEATURES, Hello, RELEASE_0_1_7, Welcome, decode, encode};
+use sinew_uplink::message::{FEATURES, Hello, RELEASE_0_2_0, Welcome, decode, encode};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::common::{SOON, page, start};
 
-const OLD_FEATURES: u64 = FEATURES & !RELEASE_0_1_7;
+const OLD_FEATURES: u64 = FEATURES & (RELEASE_0_2_0 - 1);
 
 fn loopback() -> Address {
     "tls://127.0.0.1:0".parse().expect("is an address")
@@ -48,7 +48,7 @@ async fn link_of(node: &Node, fits: impl Fn(&Value) -> bool) -> Value {
 
 fn names_the_upgrade(link: &Value, end: &str) -> bool {
     let problem = link["problem"].as_str().unwrap_or_default();
-    problem.starts_with(&format!("the {end} is older than 0.1.7: upgrade it"))
+    problem.starts_with(&format!("the {end} is older than 0.2.0: upgrade it"))
 }
 
 async fn greet_hub(hub: &Node, leaf: &Identity, features: u64) -> (Welcome, Channel) {

@@ -14,7 +14,7 @@ use sinew_peers::Services;
 use sinew_services::calls::{CallEndpoint, Owner};
 use sinew_uplink::message::{Message, Violation, encode};
 use sinew_uplink::{Lane, MAX_WANTS, Pipe};
-use sinew_wire::call::{CallFrame, Data, Reply, Request, Status};
+use sinew_wire::call::{CallFrame, Reply, Request, Status};
 use sinew_wire::{HEADER_LEN, PeerId, Procedure, ProviderHealth, Serve};
 
 use crate::held_calls::HeldCalls;
@@ -42,8 +42,6 @@ pub(crate) struct CallBridge {
     inherited: HashSet<String>,
     /// While a leaf leaves its node.
     pub(crate) held: Option<HeldCalls>,
-    /// Whether the other end reads the marks of items.
-    pub(crate) reads_marks: bool,
 }
 
 impl CallBridge {
@@ -64,7 +62,6 @@ impl CallBridge {
             offered,
             inherited: HashSet::new(),
             held: None,
-            reads_marks: false,
         }
     }
 
@@ -142,7 +139,6 @@ impl CallBridge {
         let mut next = Self::new(self.services.clone(), self.owner.peer, self.permit.clone());
         next.offered = std::mem::take(&mut self.offered);
         next.theirs = self.theirs.keys().map(|name| (name.clone(), None)).collect();
-        next.reads_marks = self.reads_marks;
         next.renew(now);
         *self = next;
     }
@@ -174,10 +170,6 @@ impl CallBridge {
                         // The names of this realm's logins mean nothing in the other, which hides failures by itself.
                         Request { target: 0, caller, strategy, key: &[], hides_failures: false, ..request }
                             .encode(&mut changed);
-                    }
-                    // Held frames go to the next node, which may be older.
-                    CallFrame::Data(data) if !self.reads_marks || self.held.is_some() => {
-                        Data { flags: data.flags.marked(None), ..data }.encode(&mut changed);
                     }
                     CallFrame::Reply(reply) => Reply { health: ProviderHealth::Degraded, ..reply }.encode(&mut changed),
                     _ => changed.extend_from_slice(frame),

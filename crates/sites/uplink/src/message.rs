@@ -9,18 +9,18 @@ use serde::{Deserialize, Serialize};
 use sinew_wire::TooOld;
 use sinew_wire::stream::{CopiedRun, Held, Place, Position};
 
-/// The feature of an end of release 0.1.7 or later. Such an end has all other features too.
-pub const RELEASE_0_1_7: u64 = 1 << 5;
-
-/// The feature of an end of release 0.2.0 or later, which reads the marks of items.
+/// The feature of an end of release 0.2.0 or later. Such an end has all earlier features too.
 pub const RELEASE_0_2_0: u64 = 1 << 6;
 
-/// The features of this release. An end of 0.1.7 still tests bits 0, 1, 2 and 4, so they must stay set.
-pub const FEATURES: u64 = 0b1_0111 | RELEASE_0_1_7 | RELEASE_0_2_0;
+/// The feature of an end of release 0.3.0 or later.
+pub const RELEASE_0_3_0: u64 = 1 << 7;
+
+/// The features of this release. The bits 0 to 5 belong to earlier releases, and an end of 0.2.0 still tests bit 5.
+pub const FEATURES: u64 = (1 << 5) | RELEASE_0_2_0 | RELEASE_0_3_0;
 
 /// Checks the features of the other end. A hub and a leaf apply the same rule.
 pub const fn check_features(features: u64) -> Result<(), TooOld> {
-    if features & RELEASE_0_1_7 == 0 { Err(TooOld) } else { Ok(()) }
+    if features & RELEASE_0_2_0 == 0 { Err(TooOld) } else { Ok(()) }
 }
 
 /// The content of a variant that only keeps the indices of the later ones. It can be neither sent nor decoded.

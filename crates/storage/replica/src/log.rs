@@ -21,7 +21,7 @@ use crate::error::{LogError, Result};
 use crate::health::StoreHealth;
 use crate::hold::Hold;
 use crate::machine::{Application, Location, extent};
-use crate::manage::{accept, announce, create, leave, locate, operator, rollout, supervisor, switch};
+use crate::manage::{accept, announce, create, leave, locate, operator, rollout, supervisor};
 use crate::network::{Network, Purpose};
 use crate::outage::Outage;
 use crate::proposals::{Lane, Proposal, Turn};
@@ -143,11 +143,6 @@ impl Log {
 
     pub(crate) fn network(&self) -> Option<&dyn Network> {
         self.shared.network.as_deref()
-    }
-
-    /// The features of a member, or none if its record is not known.
-    pub(crate) fn features_of(&self, node: PeerId) -> sinew_wire::Features {
-        self.network().and_then(|network| network.features(node)).unwrap_or_default()
     }
 
     /// Whether this node has bootstrap addresses or an invite.
@@ -357,10 +352,9 @@ impl Log {
         self.shared.running()?.read(move |store| store.read(&extents)).await
     }
 
-    /// The leader, which may be this node. Waits up to 3 s for one, and then until an old log has switched its format.
-    /// Cancel safe.
+    /// The leader, which may be this node. Waits up to 3 s for one. Cancel safe.
     pub async fn leader(&self) -> Result<PeerId> {
-        switch::leader(&self.shared).await
+        locate::leader(&self.shared).await
     }
 
     /// A node with a running replica: this one, else the leader, else any. Cancel safe.

@@ -43,8 +43,15 @@ pub trait Application: Send + Sync + 'static {
     fn apply(&self, batch: &Batch) -> Result<()>;
     /// The later batches have this format, which is 3 or later. It may be told so again after a restore.
     fn switch_format(&self, format: u8);
-    /// Called by a forced recovery, with the wall clock in milliseconds. Clients may have seen batches that are gone.
-    fn recovered(&self, _clock: u64) {}
+    /// The batch that the state needs before its log leaves format 8, if any.
+    fn migration(&self) -> Option<Bytes> {
+        None
+    }
+    /// Called by a forced recovery, with the new log's format and the wall clock in milliseconds. Clients may have seen
+    /// batches that are gone.
+    fn recovered(&self, format: u8, _clock: u64) {
+        self.switch_format(format);
+    }
     /// Encodes the part of the state that is not in the tables. The result must not be empty.
     fn snapshot(&self) -> Result<Vec<u8>>;
     /// Joins an earlier snapshot and its tables into what a state file holds before the switch of the format.

@@ -7,7 +7,7 @@ use std::time::Instant;
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use sinew_store::Vote;
-use sinew_wire::{Features, PeerId};
+use sinew_wire::PeerId;
 
 /// The other nodes of the realm.
 pub trait Network: Debug + Send + Sync + 'static {
@@ -19,8 +19,6 @@ pub trait Network: Debug + Send + Sync + 'static {
     fn tagged(&self, tag: Tag) -> Vec<(Peer, String)>;
     /// The members that are known to have no data directory, including those that have failed.
     fn without_disk(&self) -> Vec<PeerId>;
-    /// The features in the record of a member.
-    fn features(&self, node: PeerId) -> Option<Features>;
     /// Signals changes of the members and their tags.
     fn changes(&self) -> tokio::sync::watch::Receiver<()>;
     /// Sets a tag in this node's membership record.

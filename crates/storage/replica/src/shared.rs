@@ -41,16 +41,6 @@ pub fn store_directory(data_dir: &Path) -> PathBuf {
     data_dir.join("store").join("0")
 }
 
-/// What a leader of 0.1.7 has last said about the switch of an old log's format.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) enum Switch {
-    #[default]
-    Unknown,
-    /// This log has the format. Only a recovery, which changes the id, can bring back an older one.
-    Done(LogId),
-    Refused(String),
-}
-
 /// The node that a log runs on.
 #[derive(Debug, Clone)]
 pub struct LogConfig {
@@ -254,7 +244,6 @@ pub(crate) struct Shared {
     pub(crate) had_replica: bool,
     pub(crate) arrival: Mutex<Arrival>,
     pub(crate) retired: Retired,
-    pub(crate) switch: Mutex<Switch>,
     /// The count of copied bytes when the latest copy began.
     pub(crate) copied_before: AtomicU64,
     pub(crate) draining: AtomicBool,
@@ -301,7 +290,6 @@ impl Shared {
             notice: Mutex::default(),
             arrival: Mutex::new(arrival),
             retired,
-            switch: Mutex::default(),
             copied_before: AtomicU64::new(0),
             draining: AtomicBool::new(false),
             finished: AtomicBool::new(false),
@@ -320,17 +308,6 @@ impl Shared {
 
     pub(crate) fn phase(&self) -> Phase {
         self.local.lock().phase.clone()
-    }
-
-    /// Why the log still has an old format, if its leader has refused the switch.
-    pub(crate) fn switch_refusal(&self) -> Option<String> {
-        let Switch::Refused(reason) = self.switch.lock().clone() else { return None };
-        (!self.has_switched_here()).then_some(reason)
-    }
-
-    pub(crate) fn has_switched_here(&self) -> bool {
-        let has_replica = self.view.borrow().replica;
-        has_replica && self.overview.lock().members.format >= crate::consensus::members::SERVED_FORMAT
     }
 
     pub(crate) fn has_replica(&self) -> bool {

@@ -168,6 +168,13 @@ impl State {
         })
     }
 
+    /// Gives the dead letters [those settings](Self::lasting_dead_letters) outside of a batch, as only a recovery may.
+    pub fn keep_dead_letters(&mut self) {
+        if self.lasting_dead_letters().is_some_and(|config| self.update(config).is_ok()) {
+            self.finish_batch();
+        }
+    }
+
     fn add(&mut self, config: StreamConfig, patterns: Vec<Pattern>) -> u64 {
         self.last_id += 1;
         let restores = self.removed.has_predecessor_of(&config).then_some((MARK, self.last_id)).into_iter().collect();

@@ -85,7 +85,6 @@ fn state(node: &ExpectedNode<'_>, current: &Head) -> &'static str {
         Some((NodeState::Answered, false)) => "not joined",
         Some((NodeState::Answered, true)) if node.has(current) => "current",
         Some((NodeState::Answered, true)) => "behind",
-        Some((NodeState::Outdated, _)) => "outdated",
         Some((NodeState::Silent, _)) => "silent",
         _ => "down",
     }
@@ -94,7 +93,6 @@ fn state(node: &ExpectedNode<'_>, current: &Head) -> &'static str {
 /// Why this node keeps the realm from being closed, and what to do about it.
 pub(super) fn obstacle(node: &NodeReport) -> Option<&'static str> {
     match node.state {
-        NodeState::Outdated => Some("its version of Sinew admits everybody; upgrade it"),
         NodeState::Silent => Some("it does not answer; run on its host: sinew doctor"),
         NodeState::Answered if !node.joined => Some("it has not joined; run on its host: sinew realm join INVITE"),
         _ => None,

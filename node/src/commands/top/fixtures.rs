@@ -33,7 +33,7 @@ pub(super) fn frame() -> Frame {
         node: "12D3KooWnode-one".to_owned(),
         realm: "default".to_owned(),
         viewers: 1,
-        mesh: None,
+        mesh: Default::default(),
         clients: Vec::new(),
         unheard: Vec::new(),
         thinned: Vec::new(),

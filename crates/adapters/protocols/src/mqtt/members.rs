@@ -12,9 +12,6 @@ use tokio::sync::watch;
 const TAG: &str = "mqtt";
 /// The version of what the nodes send each other.
 const VERSION: &str = "1";
-/// Without this tag and value, nodes of release 0.1.7 would neither merge two copies of a session with this node, nor
-/// expect it to tell when a client returns after its will.
-const MERGES: (&str, &str) = ("mqtt.merges", "2");
 
 /// A node that was cut off meets the others within this time of each other.
 pub(super) const MEETING: Duration = Duration::from_secs(3);
@@ -33,7 +30,6 @@ pub(super) struct Members {
 impl Members {
     /// Says whether this node takes sessions.
     pub(super) fn announce(mesh: &Mesh, takes_sessions: bool) {
-        mesh.set_tag(MERGES.0, Some(MERGES.1.to_owned()));
         mesh.set_tag(TAG, takes_sessions.then(|| VERSION.to_owned()));
     }
 

@@ -52,7 +52,6 @@ fn sequence(elements: &[&[u8]]) -> Vec<u8> {
     AnyRef::new(Tag::Sequence, &elements.concat()).unwrap().to_der().unwrap()
 }
 
-/// `.ci/mixed-versions` shows that libp2p-tls, which 0.1.7 uses for its overlay, accepts ours.
 #[test]
 fn our_certificate_and_one_of_libp2p_tls_are_accepted() {
     let identity = Identity::generate();

@@ -45,7 +45,7 @@ pub use feed::{Feed, MAX_SOURCES, Mapping, Source, SourceState};
 pub use freshness::{Freshness, LEADER_WAIT};
 pub use history::{Epoch, Held, History, MAX_EPOCHS, Place, Receipt};
 pub use import::{Import, ImportRole, Imported, ImportedState};
-pub use instances::{DURABLE_INSTANCE, STORING_INSTANCE, is_stored_by_sender};
+pub use instances::DURABLE_INSTANCE;
 pub use jobs::{
     ATTEMPTS_HEADER, ERROR_HEADER, JobInfo, JobPage, JobState, MAX_ERROR_BYTES, OrderBy, bounded_error,
     is_cause_header, job_key, job_topic, without_cause,

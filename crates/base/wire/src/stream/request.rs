@@ -1,20 +1,17 @@
 //! What a client asks of the streams.
 
-use std::borrow::Cow;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use super::config::{ConsumerConfig, Start, StreamConfig, is_wide};
 use super::copy::CopyDirection;
-use super::error::Rejection;
 use super::feed::Feed;
 use super::import::{Import, ImportedState};
 use super::jobs::{JobState, OrderBy};
 use super::replies::Replies;
 use super::rules::{ConsumerDefinition, Put, StreamDefinition};
 use super::schedule::{Schedule, SchedulePut};
-use crate::Features;
 
 /// The head of a frame from a client to its node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -127,10 +124,10 @@ pub enum Request {
         /// The most schedules to return.
         max: u32,
     },
-    /// Reads the last messages up to a number. Only peers with [`Features::RELEASE_0_2_0`] may get it.
+    /// Reads the last messages up to a number.
     Latest(Latest),
     /// Lists the keys of a bucket that have a value, like [`Request::Topics`] without counts. The pair says where the
-    /// previous page has ended. Only peers with [`Features::RELEASE_0_2_0`] may get it.
+    /// previous page has ended.
     Keys(Scope, Option<(String, u64)>),
 }
 
@@ -151,19 +148,6 @@ impl Request {
     /// Whether this `after` comes from [`Self::one_consumer`], so that one row is enough.
     pub fn is_for_one_consumer(after: &str) -> bool {
         after.chars().rev().take(NAME_PADDING).eq([char::MAX; NAME_PADDING])
-    }
-
-    /// The request to send in its place to a node with these features.
-    ///
-    /// # Errors
-    /// [`Rejection::Store`] if that node has no such request. It would close the connection.
-    pub fn for_peer(&self, features: Features) -> Result<Cow<'_, Self>, Rejection> {
-        match self {
-            _ if features.contains(Features::RELEASE_0_2_0) => Ok(Cow::Borrowed(self)),
-            Self::Latest(latest) => Ok(Cow::Owned(Self::Select(latest.scope.clone(), Which::Last(latest.through)))),
-            Self::Keys(..) => Err(Rejection::Store("a node of 0.1.7 cannot list only the keys".to_owned())),
-            _ => Ok(Cow::Borrowed(self)),
-        }
     }
 
     /// Asks whether the node reaches the store's leader. It is an empty page of a listing, so a node answers it for
@@ -232,8 +216,7 @@ pub enum Which {
 
 /// Asks for the last messages up to a number. Its page has some of them, the newest included, in ascending order.
 ///
-/// Unless the page is `at_end`, continue with its `next` as `through`, where 0 means that no earlier message exists. A
-/// page that is `at_end` comes from a replica of 0.1.7, which was asked for [`Which::Last`].
+/// Continue with the page's `next` as `through`, where 0 means that no earlier message exists.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Latest {
     /// The messages.

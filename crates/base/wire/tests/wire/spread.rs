@@ -16,13 +16,11 @@ fn notes_keep_their_layout_and_are_refused_when_cut_short() {
 
     let five = 5_u64.to_le_bytes();
     let place = Place { walk: 3, topic: "a" };
-    let notes: [(Note<'_>, &[&[u8]]); 13] = [
+    let notes: [(Note<'_>, &[&[u8]]); 11] = [
         (Note::Value(Cause::Own, record), &[&[0, 0], &encoded_record]),
         (Note::Offer(Cause::Update, stamp, "a"), &[&[1, 1], &five, &[9; 32], b"\x01\0a"]),
         (Note::Want(Cause::Repair, "a"), &[&[2, 2], b"\x01\0a"]),
         (Note::Compare { with_recent: true, sum: 5 }, &[&[3, 1], &five]),
-        (Note::Digest { with_recent: false, sums: &[[7; 8]; 256] }, &[&[4, 0], &[7; 2_048]]),
-        (Note::Repaired, &[&[5]]),
         (Note::Flush(5), &[&[6], &five]),
         (Note::Flushed(5), &[&[7], &five]),
         (Note::HandOver, &[&[8]]),

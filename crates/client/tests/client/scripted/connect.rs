@@ -89,12 +89,12 @@ async fn takes_the_first_server_that_answers() {
 #[tokio::test]
 async fn a_node_that_is_too_old_is_refused_and_passed_over() {
     let (mut old, mut new) = (Node::on_unix().await, Node::on_unix().await);
-    let outdated = Welcome { features: old.welcome().features.without(Features::RELEASE_0_1_7), ..old.welcome() };
+    let outdated = Welcome { features: old.welcome().features.without(Features::RELEASE_0_2_0), ..old.welcome() };
 
     let (connected, mut peer) = tokio::join!(old.builder().connect(), old.accept_with(outdated.clone()));
     let error = connected.expect_err("is refused");
     assert!(matches!(error, ConnectError::OldNode { .. }) && !error.is_final(), "{error:?}");
-    assert!(error.to_string().contains(&format!("{} is older than 0.1.7: upgrade it", old.url)), "{error}");
+    assert!(error.to_string().contains(&format!("{} is older than 0.2.0: upgrade it", old.url)), "{error}");
     assert_eq!(peer.expect_goodbye().await, Refusal::Closed);
 
     let both = old.builder().server(&new.url);

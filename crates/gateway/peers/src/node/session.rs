@@ -64,7 +64,7 @@ pub(crate) async fn run(context: &Arc<Context>, opened: Opened) {
     let mut guard = None;
     let resuming = async {
         let inbound = guard.insert(lock_inbound(context, &member, &close).await?).inbound();
-        inbound.set_features(member.features());
+        inbound.note_link();
         let calls = member.call_slot.position();
         let ours = Position { received: inbound.received(), window: inbound.window(), calls };
         let theirs = match position {

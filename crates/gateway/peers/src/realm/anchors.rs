@@ -11,7 +11,7 @@ use std::time::Duration;
 use sinew_membership::tags::{self, Tags};
 use sinew_membership::{NodeInfo, traits};
 use sinew_overlay::{Approach, Nat, OverlayPeer, Rank, Status, client_addresses, is_public_address, is_websocket};
-use sinew_wire::{Features, PeerId};
+use sinew_wire::PeerId;
 
 use crate::realm::context::Context;
 
@@ -35,7 +35,6 @@ pub(super) fn of(info: &NodeInfo) -> Approach {
         anchors,
         is_thin: traits::has(info, traits::THIN),
         clients: client_addresses(&info.data),
-        takes_mesh_links: Features(info.features).contains(Features::RELEASE_0_2_0),
     }
 }
 

@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use sinew_connection::Outgoing;
 use sinew_overlay::RequestError;
 use sinew_services::find::Network;
-use sinew_wire::{Features, MeshControl, PeerId};
+use sinew_wire::{MeshControl, PeerId};
 use tokio::time::{sleep, timeout};
 
 use crate::realm::context::Context;
@@ -81,11 +81,6 @@ impl Network for Links {
 
     fn gossips_changes(&self, node: &PeerId) -> bool {
         self.0.upgrade().is_some_and(|context| context.members.get(node).is_some())
-    }
-
-    fn features(&self, node: &PeerId) -> Features {
-        let member = self.0.upgrade().and_then(|context| context.members.get(node));
-        member.map(|member| member.features()).unwrap_or_default()
     }
 
     fn is_suspect(&self, node: &PeerId) -> bool {

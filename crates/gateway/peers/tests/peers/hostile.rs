@@ -177,7 +177,7 @@ async fn another_realm_or_epoch_is_refused() {
     }
 }
 
-const TOO_OLD: Features = Features::OURS.without(Features::RELEASE_0_1_7);
+const TOO_OLD: Features = Features::OURS.without(Features::RELEASE_0_2_0).without(Features::RELEASE_0_3_0);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_hello_of_a_node_that_is_too_old_is_refused_with_the_upgrade_step() {
@@ -188,7 +188,7 @@ async fn the_hello_of_a_node_that_is_too_old_is_refused_with_the_upgrade_step() 
         rogue.send(|out| encode_control(&Control::Hello(hello), out)).await;
 
         let reason = rogue.goodbye().await.to_string();
-        assert!(reason.contains("is older than 0.1.7: upgrade it to 0.1.7 first"), "{reason}");
+        assert!(reason.contains("is older than 0.2.0: upgrade it to 0.2.0 first"), "{reason}");
     }
 }
 

@@ -199,7 +199,7 @@ impl Membership {
 
     /// Sends or offers the records that a peer lacks.
     fn push(&mut self, to: PeerId, subjects: &[PeerId]) {
-        let is_offered = subjects.len() > FEW && self.has_trees(&to);
+        let is_offered = subjects.len() > FEW && self.table.get(&to).is_some();
         let mut records = Vec::new();
         let mut offers = Vec::new();
 

@@ -48,7 +48,7 @@ impl Membership {
         if matches!(packet.header.message, Message::TurnUndead) && !may_renew {
             return Ok(());
         }
-        // A refused node that has joined a member of release 0.1.7 probes this node through it. Without an answer, it
+        // A refused node that has joined a member of the last release probes this node through it. Without an answer, it
         // would spread one suspicion after another.
         let is_from_outdated = matches!(
             packet.header.message,

@@ -213,7 +213,7 @@ fn a_replayed_record_changes_nothing() {
 }
 
 fn outdated(key: &Key25519) -> Forged<'_> {
-    Forged { features: Features::OURS.without(Features::RELEASE_0_1_7), ..Forged::new(key) }
+    Forged { features: Features::OURS.without(Features::RELEASE_0_2_0), ..Forged::new(key) }
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! The nodes whose records were refused as [too old](sinew_wire::TooOld).
 //!
-//! Such a node keeps sending, and members of release 0.1.7 keep naming it. Without this table, each time would cost a
-//! request and the check of a signature.
+//! Such a node keeps sending, and members of the last release keep naming it. Without this table, each time would cost
+//! a request and the check of a signature.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use sinew_wire::{Features, PeerId};
+use sinew_wire::PeerId;
 
 use super::Membership;
 use super::own::JOIN_TIME;
@@ -20,12 +20,6 @@ use crate::wire::{Blob, Note, Stamp, TreeNote};
 const BATCH: Duration = Duration::from_millis(200);
 
 impl Membership {
-    /// Whether a member knows the notes of this file.
-    pub(super) fn has_trees(&self, peer: &PeerId) -> bool {
-        let member = self.table.get(peer);
-        member.is_some_and(|member| Features(member.record.info.features).contains(Features::RELEASE_0_2_0))
-    }
-
     /// Whether `to` gets only an offer of the latest record of `origin`, which this queues.
     pub(super) fn offers_instead(&mut self, to: PeerId, origin: PeerId, now: Instant) -> bool {
         let Some(member) = self.table.get(&origin) else { return false };
@@ -33,7 +27,7 @@ impl Membership {
             member.declined.contains(&to)
         } else {
             // A node that is joining may not know all members yet.
-            member.met + JOIN_TIME <= now && self.has_trees(&origin) && self.has_trees(&to)
+            member.met + JOIN_TIME <= now && self.table.get(&to).is_some()
         };
         if !has_other_source {
             return false;
@@ -46,7 +40,7 @@ impl Membership {
 
     /// Call it with the records of a message, before they are applied.
     pub(super) fn note_duplicates(&mut self, from: PeerId, records: &[Blob], now: Instant) {
-        if records.is_empty() || !self.detector.is_large() || !self.has_trees(&from) {
+        if records.is_empty() || !self.detector.is_large() || self.table.get(&from).is_none() {
             return;
         }
 
@@ -84,7 +78,7 @@ impl Membership {
 
             notes.insert((sender, TreeNote::Declines(origin)));
             // The record may have come in a comparison, from a neighbour that this node has declined before.
-            if member.source != origin && self.has_trees(&member.source) {
+            if member.source != origin && self.table.get(&member.source).is_some() {
                 let (epoch, seq) = member.record.stamp();
                 notes.insert((member.source, TreeNote::Wants { origin, epoch, seq }));
             }

@@ -104,7 +104,7 @@ impl Remote {
 
         let has_new_sockets = path.sockets.is_some() && before.is_none_or(|before| before.sockets.is_none());
         if has_new_sockets || before.is_none_or(|before| before.is_direct != path.is_direct) {
-            self.link.path_found(has_new_sockets && self.approach.takes_mesh_links);
+            self.link.path_found(has_new_sockets);
         }
     }
 

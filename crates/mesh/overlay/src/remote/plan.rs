@@ -86,8 +86,7 @@ impl Facts<'_> {
         }
         let mut ways: Vec<_> = addresses.into_iter().map(Way::Listener).collect();
 
-        let may_use_mesh = self.approach.takes_mesh_links && !occasion.needs_listener;
-        if let Some(sockets) = self.path.and_then(|path| path.sockets).filter(|_| may_use_mesh) {
+        if let Some(sockets) = self.path.and_then(|path| path.sockets).filter(|_| !occasion.needs_listener) {
             let is_listed = self.approach.clients.iter().any(|address| ip_of(address) == Some(sockets.peer.ip()));
 
             // The first listed address stays ahead, because the member's operator may have chosen it. On a far link, a

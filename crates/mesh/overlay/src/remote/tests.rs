@@ -18,7 +18,7 @@ impl Setup {
     fn new(rank: Rank) -> Self {
         let clients = client_addresses(&[TLS.to_owned(), QUIC.to_owned()]);
         let mut remote = Remote::default();
-        remote.set_member(Some(Approach { rank, clients, takes_mesh_links: true, ..Approach::default() }));
+        remote.set_member(Some(Approach { rank, clients, ..Approach::default() }));
         Self { remote, now: Instant::now() }
     }
 
@@ -104,8 +104,6 @@ fn the_overlays_path_is_left_out_where_it_would_be_refused_or_double_a_handshake
     let better = setup.occasion(Goal::BetterThan(Path::Overlay));
     assert_eq!(setup.remote.plan_link(&better).ways, [listener(QUIC), mesh, listener(TLS)]);
     assert_eq!(setup.remote.plan_link(&Occasion { needs_listener: true, ..better }).ways, listeners);
-    setup.remote.approach.takes_mesh_links = false;
-    assert_eq!(setup.remote.plan_link(&better).ways, listeners);
 }
 
 #[test]

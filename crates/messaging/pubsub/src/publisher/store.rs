@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use sinew_core::Batch;
 use sinew_wire::Features;
-use sinew_wire::stream::is_stored_by_sender;
+use sinew_wire::stream::DURABLE_INSTANCE;
 
 use super::{Publisher, Sender};
 use crate::client::ClientState;
@@ -66,7 +66,7 @@ impl Publisher {
     #[inline(never)]
     pub(super) fn store(&mut self, stored: &Stored, whole: Slice, fresh: &mut [Slice]) {
         let Sender::Client(client) = &self.sender else { return };
-        if is_stored_by_sender(self.origin.instance) {
+        if self.origin.instance == DURABLE_INSTANCE {
             return;
         }
 

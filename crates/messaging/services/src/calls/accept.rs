@@ -208,7 +208,7 @@ impl Router {
         match self.instance(request.target).filter(|instance| *instance.name == *request.name) {
             None => Err(Rejection::NotSent("there is no such provider any more")),
             Some(_) if self.is_draining() => Err(Rejection::NotSent("the node is shutting down")),
-            // A node of 0.1.7 ignores the version when it chooses.
+            // The instance may have changed its version since the other node has listed it.
             Some(instance) if requested_version(request)?.is_some_and(|version| !instance.has_version(version)) => {
                 Err(Rejection::Refused(Refusal::Unavailable("the chosen provider has another version".to_owned())))
             }

@@ -50,11 +50,12 @@ impl Router {
 
     /// Ends the call if it is an inquiry that this peer could not read. Returns whether it did.
     pub(crate) fn refuse_inquiry(self: &Arc<Self>, attempt: Attempt, link: &CallLink, now: Instant) -> bool {
-        let why = match link.features.contains(Features::RELEASE_0_2_0) {
-            _ if link.is_bridge => "that instance is in another realm",
-            true => return false,
-            false if link.is_client() => "that instance has an SDK from before release 0.2.0",
-            false => "that instance is on a node from before release 0.2.0",
+        let why = if link.is_bridge {
+            "that instance is in another realm"
+        } else if !link.features.contains(Features::RELEASE_0_2_0) {
+            "that instance has an SDK from before release 0.2.0"
+        } else {
+            return false;
         };
 
         let is_inquiry = self.table.with(attempt, |entry| entry.inquiry.is_some()) == Some(true);

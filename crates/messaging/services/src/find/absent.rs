@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use sinew_membership::knowledge::{AbsentMember, Subscriptions};
-use sinew_wire::{Features, PeerId};
+use sinew_wire::PeerId;
 use tracing::debug;
 
 use crate::find::fetch::request_with_retry;
@@ -49,7 +49,7 @@ fn take_subscriptions(names: &mut BTreeSet<String>) -> Option<Subscriptions> {
 
 impl DiscoveryState {
     /// The answer to [`Question::Absent`].
-    pub(crate) fn absent_nodes(&self, features: Features, now: Instant) -> Bytes {
+    pub(crate) fn absent_nodes(&self, now: Instant) -> Bytes {
         let (mut room, mut room_for_subscriptions) = (MAX_ANSWER / 2, MAX_ANSWER / 8);
         let fits = |names: &BTreeSet<String>, room: &mut usize| {
             let left = room.checked_sub(names.iter().map(|name| name.len() + 8).sum());
@@ -64,7 +64,7 @@ impl DiscoveryState {
 
             // A node whose names do not fit counts for every service, or for every topic.
             let mut names = services.filter(|names| fits(names, &mut room));
-            if let Some(names) = names.as_mut().filter(|_| features.contains(Features::RELEASE_0_2_0)) {
+            if let Some(names) = names.as_mut() {
                 let subscriptions = subscriptions.map(to_names).filter(|more| fits(more, &mut room_for_subscriptions));
                 names.extend(subscriptions.into_iter().flatten());
             }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use hashbrown::HashMap;
 use sinew_connection::clock;
 use sinew_overlay::Ask;
-use sinew_wire::{Features, PeerId};
+use sinew_wire::PeerId;
 use tokio::sync::{mpsc, watch};
 
 use crate::find::departures::Departure;
@@ -49,16 +49,10 @@ pub(crate) async fn answer_all(
 impl DiscoveryState {
     /// The answer to any question but a search. A page of instances has at most `max_bytes`.
     pub(crate) fn answer(&self, asker: &PeerId, question: Question, max_bytes: usize, now: Instant) -> Option<Bytes> {
-        let features = self.links.get().map(|links| links.features(asker)).unwrap_or_default();
         let region = self.config.region.clone();
         let answer = match question {
-            Question::Search(_) | Question::Unused2 | Question::Unused3 => return None,
-            Question::Absent => return Some(self.absent_nodes(features, now)),
-            Question::Instances { name, start, max } => {
-                let (instances, more) = self.page(&name, features, start, max, max_bytes, now);
-                let instances = instances.into_iter().map(|(detail, _)| detail).collect();
-                Answer::Instances { name, region, instances, more }
-            }
+            Question::Search(_) | Question::Unused0 | Question::Unused2 | Question::Unused3 => return None,
+            Question::Absent => return Some(self.absent_nodes(now)),
             Question::Changed { names } => {
                 self.noticed(*asker, names);
                 Answer::Noted
@@ -67,8 +61,7 @@ impl DiscoveryState {
                 self.add_reader(&name, *asker);
 
                 // In this order, every instance that the page lacks because it has departed is among the departures.
-                let (instances, more) =
-                    self.page(&name, features, start, max, max_bytes - MAX_DEPARTURES * DEPARTURE_BYTES, now);
+                let (instances, more) = self.page(&name, start, max, max_bytes - MAX_DEPARTURES * DEPARTURE_BYTES, now);
                 let departures = self.own_departures(&name, now);
                 let split = |(detail, extra): (Detail, Extra)| {
                     let version = extra.version;
@@ -83,16 +76,8 @@ impl DiscoveryState {
         Some(answer.encode())
     }
 
-    /// Some instances for a node with these features, and whether more follow.
-    fn page(
-        &self,
-        name: &str,
-        features: Features,
-        start: u32,
-        max: u32,
-        max_bytes: usize,
-        now: Instant,
-    ) -> (Vec<(Detail, Extra)>, bool) {
+    /// Some instances, and whether more follow.
+    fn page(&self, name: &str, start: u32, max: u32, max_bytes: usize, now: Instant) -> (Vec<(Detail, Extra)>, bool) {
         let max = (max as usize).min(MAX_INSTANCES);
         let mut page = Vec::new();
         let snapshot = self.snapshot.load();
@@ -108,7 +93,7 @@ impl DiscoveryState {
                 instance: instance.owner.instance,
                 metadata: instance.metadata.to_vec(),
                 ttl_ms: left_ms(instance.expires, now),
-                callable: callable_of(instance, features),
+                callable: callable_of(instance),
             };
             let login = instance.login.as_deref().map(str::to_owned);
             let bytes = bytes_of(&detail) + EXTRA_BYTES + login.as_ref().map_or(0, String::len);
@@ -150,8 +135,8 @@ fn bytes_of(detail: &Detail) -> usize {
     128 + detail.metadata.iter().map(|(key, value)| 16 + key.len() + value.len()).sum::<usize>() + vary
 }
 
-fn callable_of(instance: &Instance, features: Features) -> Option<Callable> {
-    let procedure = instance.procedure.as_deref()?.for_node(features);
+fn callable_of(instance: &Instance) -> Option<Callable> {
+    let procedure = instance.procedure.as_deref()?.clone();
     Some(Callable { id: instance.number, procedure, health: instance.health })
 }
 

@@ -10,9 +10,6 @@ use sinew_wire::PeerId;
 /// The node's directory is incomplete, so it asks all others to publish their names in the DHT.
 pub(crate) const WANTED: &str = "$dht.wanted";
 
-/// Nodes of release 0.1.7 send this flag too. It is no service, and nobody reads it.
-const COMPLETE: &str = "$dht.complete";
-
 /// Each operation of the DHT talks to this many nodes. In a larger realm they differ by name, and cost handshakes.
 const SMALL_REALM: usize = 20;
 
@@ -37,7 +34,7 @@ impl Coverage {
         match name {
             WANTED if is_set => _ = self.wanting.insert(node),
             WANTED => _ = self.wanting.remove(&node),
-            _ => return name == COMPLETE,
+            _ => return false,
         }
         true
     }

@@ -585,11 +585,6 @@ impl Discovery {
         }
     }
 
-    /// Records whether all members have the feature `RELEASE_0_2_0`. Until then, new metadata is gossiped to all.
-    pub fn set_upgraded(&self, is_upgraded: bool) {
-        self.shared().state.lock().readers.is_upgraded = is_upgraded;
-    }
-
     /// Removes all services of a node that has left the realm.
     pub fn remote_gone(&self, node: PeerId) {
         self.shared().forget_node(node);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use sinew_overlay::{Overlay, Purpose, RequestError};
-use sinew_wire::{Features, PeerId};
+use sinew_wire::PeerId;
 
 /// The links between nodes, the overlay, or the network of a simulation.
 pub trait Network: Send + Sync + 'static {
@@ -15,11 +15,6 @@ pub trait Network: Send + Sync + 'static {
     /// Whether the node gives its entry a new version at every change of a service, as a member does.
     fn gossips_changes(&self, _node: &PeerId) -> bool {
         false
-    }
-
-    /// The features that the node is known to have.
-    fn features(&self, _node: &PeerId) -> Features {
-        Features::default()
     }
 
     /// Whether the node is suspected of having failed.

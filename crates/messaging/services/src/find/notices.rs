@@ -1,7 +1,7 @@
 //! Tells only those nodes of an instance's new metadata that have its listing, or a watch.
 //!
 //! Gossip would bring a new record to every node of the realm. It still does whenever a notice may not be enough: if one
-//! is not confirmed in time, for a settle, for many readers, and while a node of release 0.1.7 is a member.
+//! is not confirmed in time, for a settle, and for many readers.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -47,24 +47,17 @@ const MAX_TTL: Duration = Duration::from_secs(24 * 60 * 60);
 /// A request to another node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Question {
-    /// Asks for one page of a service's instances. Only release 0.1.7 sends it, to a node that it has found in the DHT.
-    Instances {
-        /// The service.
-        name: String,
-        /// Index of the first instance.
-        start: u32,
-        /// Maximum instances to return.
-        max: u32,
-    },
+    /// Not used any more. Variants are encoded by their index.
+    Unused0,
     /// Asks for the node's best matches.
     Search(Search),
-    /// Not used any more. Variants are encoded by their index.
+    /// Not used any more.
     Unused2,
     /// Not used any more.
     Unused3,
     /// Asks which nodes are unreachable, and what they provided.
     Absent,
-    /// Like [`Question::Instances`], with what views of presence need.
+    /// Asks for one page of a service's instances.
     Listing {
         /// The service.
         name: String,
@@ -73,7 +66,7 @@ pub(crate) enum Question {
         /// Maximum instances to return.
         max: u32,
     },
-    /// A notice that instances of the sender have new metadata. Only for nodes with the feature `RELEASE_0_2_0`.
+    /// A notice that instances of the sender have new metadata.
     Changed {
         /// The services.
         names: Vec<String>,
@@ -91,22 +84,13 @@ pub(crate) struct Search {
 /// Answer to a [`Question`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Answer {
-    /// As many of the requested instances as fit into one answer.
-    Instances {
-        /// The service.
-        name: String,
-        /// Region label of the node.
-        region: String,
-        /// The instances.
-        instances: Vec<Detail>,
-        /// Whether more follow.
-        more: bool,
-    },
+    /// Not used any more. Variants are encoded by their index.
+    Unused0,
     /// The answer to [`Question::Search`].
     Shortlist(Box<Shortlist>),
     /// The answer to [`Question::Absent`].
     Absent(Vec<Absent>),
-    /// Not used any more. Variants are encoded by their index.
+    /// Not used any more.
     Unused3,
     /// The answer to [`Question::Listing`].
     Listing {
@@ -215,10 +199,10 @@ impl Question {
         }
         let question: Self = codec::decode(body).ok()?;
         let is_valid = match &question {
-            Self::Instances { name, .. } | Self::Listing { name, .. } => check_name(name).is_ok(),
+            Self::Listing { name, .. } => check_name(name).is_ok(),
             Self::Absent => true,
             Self::Changed { names } => names.len() <= MAX_CHANGED && names.iter().all(|name| check_name(name).is_ok()),
-            Self::Unused2 | Self::Unused3 => false,
+            Self::Unused0 | Self::Unused2 | Self::Unused3 => false,
             Self::Search(Search { question, within }) => {
                 check_question(question).is_ok()
                     && within.len() <= MAX_PATTERNS
@@ -385,7 +369,7 @@ mod tests {
 
     #[test]
     fn invalid_questions_are_rejected() {
-        let question = |name: &str| Question::Instances { name: name.to_owned(), start: 0, max: 1 };
+        let question = |name: &str| Question::Listing { name: name.to_owned(), start: 0, max: 1 };
         assert_eq!(Question::decode(&question("a.b").encode()), Some(question("a.b")));
         for name in ["", "a.*", "$sys", "a b", &"a".repeat(513), &"a".repeat(5_000)] {
             assert_eq!(Question::decode(&question(name).encode()), None, "{name}");

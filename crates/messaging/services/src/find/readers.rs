@@ -8,8 +8,6 @@ use sinew_wire::PeerId;
 use crate::find::protocol::MAX_CHANGED;
 
 /// The flag of a node whose clients watch services. A watch reports a change without having read a listing.
-///
-/// It is published with no instances, because release 0.1.7 would count it as a refused service otherwise.
 pub const WATCHING: &str = "$watching";
 
 /// With more, the gossip costs this node's link less than the notices.
@@ -20,8 +18,6 @@ const MAX_WAITING: usize = 4_096;
 
 #[derive(Debug, Default)]
 pub(crate) struct Readers {
-    /// Whether all members understand notices.
-    pub(crate) is_upgraded: bool,
     /// The nodes that have fetched a local service since its last change, and at most one more than [`MAX_READERS`].
     by_name: HashMap<Arc<str>, Vec<PeerId>>,
     /// The members with the flag [`WATCHING`].
@@ -65,7 +61,7 @@ impl Readers {
 
     /// The nodes to tell of a change. `None` if it needs the gossip.
     pub(crate) fn take(&mut self, name: &str) -> Option<HashSet<PeerId>> {
-        if !self.is_upgraded || self.watching.len() > MAX_READERS {
+        if self.watching.len() > MAX_READERS {
             return None;
         }
 

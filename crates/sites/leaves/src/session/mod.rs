@@ -14,7 +14,7 @@ use sinew_access::Permit;
 use sinew_connection::{Channel, End, sleep_until};
 use sinew_core::Interval;
 use sinew_replica::serve::StoreClient;
-use sinew_uplink::message::{Cause, Message, RELEASE_0_2_0, Violation, encode};
+use sinew_uplink::message::{Cause, Message, Violation, encode};
 use sinew_uplink::{Lane, Pipe, SESSION_TIME, State, WAIT_TIME, Want};
 
 use self::handover_state::Handover;
@@ -161,9 +161,8 @@ impl Session {
     }
 
     /// Continues on a new connection, to an end that has `received` this many parts.
-    pub(crate) fn attach(&mut self, channel: Channel, received: u64, features: u64) -> Result<(), Violation> {
+    pub(crate) fn attach(&mut self, channel: Channel, received: u64) -> Result<(), Violation> {
         let now = Instant::now();
-        self.calls.reads_marks = features & RELEASE_0_2_0 != 0;
         self.pipe.resume(received)?;
         self.pipe.ping();
         self.heard = now;

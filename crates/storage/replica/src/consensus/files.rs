@@ -169,8 +169,7 @@ pub(crate) fn recover(
     // Only from format 9 on do the streams that this replica lacks skip ahead too.
     let format = format.max(newest);
     *members = Members { wanted, automatic, format, ..Members::single(fresh.replica, own) };
-    application.switch_format(format);
-    application.recovered(clock);
+    application.recovered(format, clock);
     flusher.flush(applied.checkpoint(application)?, &unsaved)?;
     let checkpoint = unsaved.lock().take();
     checkpoint.map(|checkpoint| checkpoint.save(&store, application, &mut compaction(&store))).transpose()?;

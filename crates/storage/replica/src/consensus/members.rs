@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
-use sinew_stream::{CODES_FORMAT, OWNERS_FORMAT, UNBOUNDED_FORMAT};
+use sinew_stream::{CODES_FORMAT, UNBOUNDED_FORMAT};
 use sinew_wire::PeerId;
 
 use crate::error::{LogError, Result};
@@ -11,9 +11,9 @@ use crate::error::{LogError, Result};
 /// The newest format of messages and log entries that this release knows.
 pub(crate) const FORMAT: u8 = CODES_FORMAT;
 
-/// The oldest format in which this release takes requests. A leader switches an older log to it before it leads. Only
-/// `sinew store upgrade` switches to a later one.
-pub(crate) const SERVED_FORMAT: u8 = OWNERS_FORMAT;
+/// The oldest format in which a leader of this release takes requests. It switches an older log to this format first,
+/// which the last release knows too. Only `sinew store upgrade` switches to a later one.
+pub(crate) const SERVED_FORMAT: u8 = CODES_FORMAT;
 
 /// The most nodes with a replica.
 pub(crate) const MAX_REPLICAS: usize = 16;

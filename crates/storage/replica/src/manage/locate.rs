@@ -72,7 +72,7 @@ async fn find(
 /// The most specific reason why no leader or replica is found.
 pub(crate) fn why_unavailable(shared: &Shared) -> LogError {
     let verdict = shared.verdict();
-    match shared.fault().or_else(|| shared.switch_refusal()) {
+    match shared.fault() {
         Some(fault) => LogError::Unavailable(fault),
         None if shared.has_replica() || verdict.replicas.iter().any(|(peer, _)| peer.up) => LogError::no_leader(),
         None => verdict.last_on.map_or_else(|| not_met(shared), |nodes| LogError::all_down(&nodes)),

@@ -15,4 +15,3 @@ pub(crate) mod rollout;
 mod room;
 mod sites;
 pub(crate) mod supervisor;
-pub(crate) mod switch;

@@ -26,11 +26,7 @@ pub(crate) async fn execute(shared: &Shared, request: StoreRequest) -> Result<Ve
     match request {
         StoreRequest::Recover { confirm: false } => Ok(json(&recover(shared, false).await?)),
         StoreRequest::Recover { confirm: true } | StoreRequest::RecoverAhead => Ok(json(&recover(shared, true).await?)),
-        StoreRequest::Status => {
-            let status = status(shared).await?;
-            let refusal = shared.switch_refusal().filter(|_| status.format < SERVED_FORMAT);
-            Ok(json(&Status { problem: status.problem.or(refusal), ..status }))
-        }
+        StoreRequest::Status => Ok(json(&status(shared).await?)),
         request => {
             let status = match locate::leader(shared).await? {
                 leader if leader == shared.config.node => execute_here(shared, request).await?,

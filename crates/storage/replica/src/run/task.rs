@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use sinew_connection::clock;
 use sinew_store::{Kind, Write};
+use sinew_stream::OWNERS_FORMAT;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
@@ -239,9 +240,22 @@ impl Task {
 
     /// A new leader switches an old log first. That needs only a majority, because every replica knows the format.
     fn switch_format(&mut self) {
-        if !self.is_served() && self.core.is_leading() {
-            self.core.change_members(&Members { format: SERVED_FORMAT, ..self.core.members().clone() });
+        // The migration depends on the state, so that must be current.
+        if self.is_served() || !self.core.wants_batch() || self.core.unapplied() > 0 || !self.backlog.is_empty() {
+            return;
         }
+
+        let members = self.core.members().clone();
+        if members.format < OWNERS_FORMAT {
+            return self.core.change_members(&Members { format: OWNERS_FORMAT, ..members });
+        }
+
+        // The last release applies the switch too, so the switch itself must not change the state.
+        if let Some(batch) = self.application.migration() {
+            let batch = self.timekeeper.add_reading(&self.core, batch);
+            self.core.propose(batch);
+        }
+        self.core.change_members(&Members { format: SERVED_FORMAT, ..members });
     }
 
     fn refresh_overview(&self) {

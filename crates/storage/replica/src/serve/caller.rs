@@ -70,7 +70,7 @@ impl Caller {
         self.ask_with(&Request::Pull(pull), Bound::WaitMs(wait_ms)).await
     }
 
-    /// Like a fetch, but the store reads at most this many runs. A replica of 0.1.7 returns a whole page.
+    /// Like a fetch, but the store reads at most this many runs.
     pub(super) async fn fetch_few(&self, fetch: Fetch, runs: u32) -> Result<(Response, Bytes), Rejection> {
         self.ask_with(&Request::Fetch(fetch), Bound::Runs(runs)).await
     }

@@ -16,7 +16,7 @@ use sinew_core::{Batch, Limits};
 use sinew_pubsub::{ClientState, Loss, PubSub, Queued, SessionQueue, Slice, Subscription, SubscriptionSpec};
 use sinew_stream::{Item, Outcome, parse_patterns};
 use sinew_topic::{Pattern, Topic};
-use sinew_wire::stream::{Append, Operation, Rejection, Response, is_stored_by_sender};
+use sinew_wire::stream::{Append, DURABLE_INSTANCE, Operation, Rejection, Response};
 use sinew_wire::{MAX_RUN_MESSAGES, Policy};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
@@ -165,7 +165,7 @@ impl Inflow {
                 else => return,
             };
             match item {
-                Queued::Messages { slice, confirm, .. } if !is_stored_by_sender(slice.run().origin.instance) => {
+                Queued::Messages { slice, confirm, .. } if slice.run().origin.instance != DURABLE_INSTANCE => {
                     proposed.push(self.conclude(
                         self.propose(&slice).await,
                         slice.run().topic.clone(),

@@ -4,7 +4,6 @@ use bytes::Bytes;
 use futures::FutureExt;
 use serde::{Deserialize, Serialize};
 use sinew_stream::{ClientId, Item};
-use sinew_wire::Features;
 use sinew_wire::stream::{ConsumerRef, Counts, Fetch, List, Operation, Pull, Rejection, Request, Response};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
@@ -26,7 +25,7 @@ pub(super) enum Errand {
         offset: u64,
     },
     /// Its entries list the numbers and dates of messages, and those of the answer their ages. For the id 0
-    /// the answer lists the date of the log, after the number 8.
+    /// the answer lists the date of the log.
     Ages {
         stream_id: u64,
     },
@@ -60,20 +59,6 @@ pub(super) enum Errand {
 }
 
 impl Errand {
-    /// The errand to send in its place to a replica with these features.
-    pub(super) fn for_peer(self, features: impl FnOnce() -> Features) -> Result<Self, Rejection> {
-        Ok(match self {
-            Self::FetchFew(fetch, runs) => match features().contains(Features::RELEASE_0_2_0) {
-                true => Self::FetchFew(fetch, runs),
-                false => Self::Read(Request::Fetch(fetch)),
-            },
-            Self::Read(request @ (Request::Latest(_) | Request::Keys(..))) => {
-                Self::Read(request.for_peer(features())?.into_owned())
-            }
-            other => other,
-        })
-    }
-
     /// The consumer that it uses.
     pub(super) fn consumer(&self) -> Option<&ConsumerRef> {
         let consumer = match self {

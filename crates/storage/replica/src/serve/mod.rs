@@ -22,7 +22,6 @@ mod consumer_change;
 mod context;
 mod copy;
 mod copy_health;
-mod dead_letters;
 mod deletes;
 mod doubts;
 mod errand;

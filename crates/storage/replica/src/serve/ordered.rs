@@ -340,8 +340,6 @@ impl<T> OrderedWriter<T> {
                 true
             }
             Response::NotExecuted(Rejection::Unavailable(_)) => true,
-            // A leader of 0.1.7 shows the switch of the format in its status a moment before it takes such writes.
-            Response::NotExecuted(cause) if *cause == Breach::Format.into() => true,
             // That is only this node's guess, which may know streams and not their log.
             Response::NotExecuted(Rejection::NoLog) => is_endless && self.context.router.executor.catalog.has_store(),
             // Only the log can tell what has become of the earlier copy.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use sinew_stream::{Calendar, ClientId, MARKS_FORMAT, Piece, Selection};
+use sinew_stream::{Calendar, ClientId, Piece, Selection};
 use sinew_wire::codec;
 use sinew_wire::stream::{
     CatalogPage, Fetch, Latest, List, PAGE_BYTES, Page, Rejection, Request, Response, Scan, ScheduleOwner,
@@ -131,8 +131,7 @@ impl Local {
         if !self.is_leading() {
             return Err(LogError::NotLeader.into());
         } else if stream_id == 0 {
-            // Without the first number, a node of 0.1.7 would take the log for one without marks.
-            let numbers = vec![u64::from(MARKS_FORMAT), self.log.date(Calendar::steady_date) | Calendar::STEADY];
+            let numbers = vec![self.log.date(Calendar::steady_date) | Calendar::STEADY];
             return Ok(Answer::new(Response::Done, codec::encode(&numbers).into()));
         }
 

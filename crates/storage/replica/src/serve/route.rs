@@ -227,13 +227,6 @@ impl Forwarder {
                     reply.send(rejection);
                     continue;
                 }
-                let errand = match errand.for_peer(|| self.local.log.features_of(peer)) {
-                    Ok(errand) => errand,
-                    Err(rejection) => {
-                        reply.send(rejection);
-                        continue;
-                    }
-                };
                 if open.lock().len() >= MAX_CHANNEL_ERRANDS {
                     defer(&self.local, reply);
                     continue;

@@ -4,15 +4,16 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use bytes::{Bytes, BytesMut};
 use sinew_access::Permit;
 use sinew_connection::Outgoing;
 use sinew_core::Budget;
 use sinew_observe::{Health, Readings};
 use sinew_pubsub::{Attendance, Origin, PubSub};
 use sinew_store::Tables;
-use sinew_stream::{Calendar, ClientId, State};
+use sinew_stream::{Calendar, ClientId, Item, State};
 use sinew_wire::entry::EntryLimits;
-use sinew_wire::stream::{ConsumerInfo, Rejection, Response, StreamInfo};
+use sinew_wire::stream::{ConsumerInfo, Operation, Rejection, Response, StreamInfo};
 use sinew_wire::{Features, PeerId};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -30,7 +31,7 @@ use super::metrics::{STREAM_GAUGES, by_stream, consumer_lag, refuses, table_limi
 use super::probe::probe;
 use super::route::Router;
 use super::session::StreamSession;
-use super::{dead_letters, orphans, plain, schedules, sources};
+use super::{orphans, plain, schedules, sources};
 use crate::channel::Channel;
 use crate::error::LogError;
 use crate::log::Log;
@@ -57,7 +58,6 @@ impl Streams {
         tokio::spawn(stopped.clone().run_until_cancelled_owned(Arc::clone(&executor).run()));
         let local = Arc::clone(&executor.local);
         tokio::spawn(stopped.clone().run_until_cancelled_owned(orphans::run(Arc::clone(&local))));
-        tokio::spawn(stopped.clone().run_until_cancelled_owned(dead_letters::run(Arc::clone(&local))));
         tokio::spawn(stopped.clone().run_until_cancelled_owned(sources::run(Arc::clone(&local))));
         tokio::spawn(stopped.clone().run_until_cancelled_owned(schedules::run(Arc::clone(&local))));
 
@@ -327,9 +327,19 @@ impl Application for Applier {
         self.local().inspect(|local| local.state.write().switch_format(format));
     }
 
-    fn recovered(&self, clock: u64) {
+    fn migration(&self) -> Option<Bytes> {
+        let local = self.local()?;
+        let update = Operation::Update(local.state.read().lasting_dead_letters()?);
+        let mut batch = BytesMut::new();
+        Item::Unnumbered(local.log.node(), update).encode(crate::host::random(), &[], &mut batch);
+        Some(batch.freeze())
+    }
+
+    fn recovered(&self, format: u8, clock: u64) {
         let Some(local) = self.local() else { return };
         let mut state = local.state.write();
+        state.keep_dead_letters();
+        state.switch_format(format);
         state.renew_stream_ids(clock);
         state.skip_ahead(clock);
     }

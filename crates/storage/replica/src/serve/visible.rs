@@ -37,7 +37,7 @@ pub(super) fn filter_answer(
                 topics.all(|topic| may_get(topic)).then(|| allowed.extend_from_slice(&entries)).is_some()
             });
             answer.entries = allowed.freeze();
-            let is_search = matches!(request, Request::Select(_, Which::Last(_)) | Request::Latest(_));
+            let is_search = matches!(request, Request::Select(_, Which::Last(_)));
             if let Some(hidden) = found.filter(|_| is_search && page.at_end && page.runs.is_empty()) {
                 (page.next, page.at_end) = (hidden.saturating_sub(1), hidden <= 1);
             }

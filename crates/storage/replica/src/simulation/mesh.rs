@@ -311,10 +311,6 @@ impl Network for Mesh {
         Vec::new()
     }
 
-    fn features(&self, _: PeerId) -> Option<sinew_wire::Features> {
-        Some(sinew_wire::Features::OURS)
-    }
-
     fn changes(&self) -> watch::Receiver<()> {
         self.changed.subscribe()
     }

@@ -3,7 +3,7 @@
 use std::thread;
 
 use sinew_store::{Directory, Label, Vote};
-use sinew_stream::COPIES_FORMAT;
+use sinew_stream::{COPIES_FORMAT, OWNERS_FORMAT};
 
 use super::dice::Dice;
 use super::mesh::{REALM, id_of, name_of};
@@ -19,7 +19,7 @@ use crate::{Status, StoreRequest};
 #[expect(clippy::disallowed_methods, reason = "the clock belongs to a run's thread")]
 fn with_old_log(story: fn(&mut World, [usize; 3])) {
     // The first format has no tables in its files, and the second no calendar.
-    for (seed, format) in [0, COPIES_FORMAT, SERVED_FORMAT - 1].into_iter().enumerate() {
+    for (seed, format) in [0, COPIES_FORMAT, OWNERS_FORMAT - 1, OWNERS_FORMAT].into_iter().enumerate() {
         let run = thread::Builder::new().name(format!("format {format}")).spawn(move || {
             sinew_observe::unalign_ticks();
             let dice = Dice::new(seed as u64);

@@ -18,7 +18,7 @@ use sinew_membership::{Membership, Output, traits};
 use sinew_overlay::{self as overlay, Purpose, RequestError};
 use sinew_pubsub::{Overlooked, PubSub};
 use sinew_services::find::LocalChanges;
-use sinew_wire::{Features, PeerId};
+use sinew_wire::PeerId;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tracing::{debug, info, warn};
@@ -413,10 +413,6 @@ impl Driver {
 
         // A node that is cut off from a large realm must not turn to the DHT as soon as it returns.
         self.context.discovery.set_members(self.context.members.len() + self.away.len());
-
-        let features = |member: &sinew_membership::Member| Features(member.record().info.features);
-        let is_upgraded = self.membership.members().all(|member| features(member).contains(Features::RELEASE_0_2_0));
-        self.context.discovery.set_upgraded(is_upgraded);
 
         let probes = self.membership.probes();
         let has_changed = self.context.knowledge.send_if_modified(|knowledge| knowledge.review(probes, now));

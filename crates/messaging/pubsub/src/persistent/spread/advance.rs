@@ -11,9 +11,8 @@ use tokio::task::yield_now;
 use tokio::time::timeout_at;
 
 use super::comparison::Comparison;
-use super::comparisons::HEAD_START;
+use super::comparisons::{HEAD_START, Offered};
 use super::held::Version;
-use super::repairs::Offered;
 use super::state::{Contact, Replicas, Spread, is_gone};
 use crate::hub::{Hub, PubSub};
 use crate::retained::value::Value;
@@ -72,7 +71,7 @@ impl PubSub {
             hub.advance_contacts(&mut spread, now),
             hub.advance_comparisons(&mut spread, now),
             hub.review_progress(&mut spread, now),
-            hub.advance_repairs(&mut spread, now),
+            hub.offer_onward(&mut spread, now),
             advance_wanted(&mut spread, now),
         ];
         let released = std::mem::take(&mut spread.released);
@@ -93,13 +92,12 @@ impl Hub {
     fn advance_contacts(&self, spread: &mut Spread, now: Instant) -> Option<Instant> {
         let read = self.reader(spread);
         let is_missing = |version: &Version| read(&version.topic).is_none_or(|last| last.stamp() < version.stamp);
-        let Spread { contacts, last_flush, released, repairs, .. } = spread;
+        let Spread { contacts, last_flush, released, .. } = spread;
 
         let mut next = None;
-        contacts.retain(|peer, contact| {
+        contacts.retain(|_, contact| {
             if is_gone(&contact.outbox.flight.remote) {
                 released.extend(contact.held.take_all());
-                repairs.end(*peer);
                 return false;
             }
 
@@ -124,16 +122,12 @@ impl Hub {
         let read = self.reader(spread);
         let lacks = |topic: &Topic, stamp| read(topic).is_none_or(|last| last.stamp() < stamp);
         let sums = &self.persistence.sums;
-        let Spread { comparisons, members, repairs, catch_up, wanted, is_closing, .. } = spread;
+        let Spread { comparisons, members, catch_up, wanted, is_closing, .. } = spread;
 
         comparisons.retain(|comparison| {
             let (by, with_recent) = (comparison.remote.node(), comparison.with_recent);
             let is_member = members.get(&by).is_some_and(|member| member.number == comparison.remote.number);
             if !is_member || is_gone(&comparison.remote) {
-                return false;
-            }
-            if comparison.remote.lists_stamps() == Some(false) {
-                repairs.add(Offered { by, sum: None, with_recent });
                 return false;
             }
 
@@ -150,10 +144,6 @@ impl Hub {
         while let Some(Offered { by, sum, with_recent }) = comparisons.next_offer(now) {
             let is_useful = sum != Some(sums.total()) || (with_recent && catch_up.has_begun(&by));
             let Some(remote) = members.get(&by).filter(|remote| is_useful && !is_gone(remote)) else { continue };
-            if remote.lists_stamps() == Some(false) {
-                repairs.add(Offered { by, sum, with_recent });
-                continue;
-            }
 
             comparisons.begin(Comparison::new(Arc::clone(remote), with_recent, now));
             if with_recent {
@@ -169,33 +159,18 @@ impl Hub {
         (!spread.comparisons.is_empty()).then_some(now + HEAD_START / 2)
     }
 
-    fn advance_repairs(&self, spread: &mut Spread, now: Instant) -> Option<Instant> {
+    /// Offers the neighbours a repair, once this node has got the values that it lacked itself.
+    fn offer_onward(&self, spread: &mut Spread, now: Instant) -> Option<Instant> {
         spread.review_catch_up();
-
-        let sums = &self.persistence.sums;
-        let is_useful =
-            |offered: &Offered| spread.members.contains_key(&offered.by) && offered.sum != Some(sums.total());
-
-        // Another repair would only offer the values that are on their way.
         if spread.wanted.has_repairs() || spread.comparisons.has_supplier() {
             return None;
         }
 
-        if let Some(Offered { by, with_recent, .. }) = spread.repairs.begin(is_useful, now)
-            && let Some(contact) = spread.contact_of(by, now)
-        {
-            contact.outbox.flight.send_note(&Note::Digest { with_recent, sums: &sums.digest() }, now);
-            // A periodic repair also finds the large values that a slow link deliberately gets late.
-            if with_recent {
-                spread.catch_up.asked(by, now);
-            }
-        }
-
-        if spread.repairs.deadline().is_none() && spread.compare_at.take_if(|at| *at <= now).is_some() {
+        if spread.compare_at.take_if(|at| *at <= now).is_some() {
             let neighbours = spread.contacts.values().filter(|contact| contact.is_neighbour);
-            neighbours.for_each(|contact| contact.offer_repair(sums.total(), false, now));
+            neighbours.for_each(|contact| contact.offer_repair(self.persistence.sums.total(), false, now));
         }
-        spread.repairs.deadline().or(spread.compare_at)
+        spread.compare_at
     }
 }
 

@@ -31,19 +31,11 @@ pub(super) struct CatchUp {
 }
 
 impl CatchUp {
-    /// This node has asked for a repair with all values. A neighbour that is still sending one ignores that.
-    pub(super) fn asked(&mut self, sender: PeerId, now: Instant) {
-        if !matches!(self.transfers.get(&sender), Some(Transfer::Spoiled | Transfer::Unconfirmed)) {
-            self.transfers.insert(sender, Transfer::Running);
-        }
-        self.complete.entry(sender).and_modify(|was_asked_again| *was_asked_again = true);
-        self.since.get_or_insert(now);
-    }
-
     /// This node has begun to compare the stamps of all values. No earlier request can end that comparison.
     pub(super) fn compares(&mut self, sender: PeerId, now: Instant) {
-        self.transfers.remove(&sender);
-        self.asked(sender, now);
+        self.transfers.insert(sender, Transfer::Running);
+        self.complete.entry(sender).and_modify(|was_asked_again| *was_asked_again = true);
+        self.since.get_or_insert(now);
     }
 
     pub(super) fn repaired(&mut self, sender: PeerId) {
@@ -141,17 +133,15 @@ mod tests {
         let now = sinew_connection::clock::now();
         let mut catch_up = CatchUp::default();
         for sender in [id(1), id(2)] {
-            catch_up.asked(sender, now);
+            catch_up.compares(sender, now);
         }
         catch_up.repaired(id(2));
 
-        // The second request finds the first repair still running.
         catch_up.lacks_value_of(id(1));
-        catch_up.asked(id(1), now);
         catch_up.repaired(id(1));
         assert!(!catch_up.has_finished(&id(1)) && !catch_up.has_finished(&id(2)));
 
-        catch_up.asked(id(1), now);
+        catch_up.compares(id(1), now);
         catch_up.repaired(id(1));
         assert!(catch_up.has_finished(&id(1)));
     }
@@ -176,7 +166,7 @@ mod tests {
     fn a_repair_must_finish_however_long_it_takes() {
         let now = sinew_connection::clock::now();
         let mut catch_up = CatchUp::default();
-        catch_up.asked(id(1), now);
+        catch_up.compares(id(1), now);
         catch_up.review(|_| true, || false);
         assert!(!catch_up.has_finished(&id(1)) && catch_up.is_long(now + HOUR));
 

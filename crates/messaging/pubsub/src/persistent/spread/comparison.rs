@@ -6,7 +6,8 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::Instant;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use hashbrown::HashMap;
@@ -15,10 +16,12 @@ use sinew_wire::retained::Stamp;
 use sinew_wire::spread::{Cause, Note, Place};
 
 use super::flight::{BATCH_TIME, LEAST_BATCH_BYTES};
-use super::repairs::SILENCE;
 use super::wanted::PATIENCE;
 use crate::node::Remote;
 use crate::persistent::digest::Sums;
+
+/// A request may have been lost if the neighbour is silent for this long.
+const SILENCE: Duration = Duration::from_secs(5);
 
 /// The most bytes of values that one request asks for, unless a single value is larger.
 const MOST_BYTES: usize = 512 << 10;
@@ -46,7 +49,7 @@ impl From<Place<'_>> for Bookmark {
 /// What this node is waiting for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Awaits {
-    /// The first link, which shows whether the neighbour can list its stamps.
+    /// The first link. A request has a digest of 2 KiB, whose repeats would pile up during a slow handshake.
     Link,
     /// The page with this number.
     Page(u64),
@@ -181,11 +184,11 @@ impl Comparison {
     pub(super) fn insist(&mut self, asker: &mut Asker<'_>) {
         let now = asker.now;
         match self.awaits {
-            Awaits::Link if self.remote.lists_stamps() == Some(true) => self.ask_for_page(asker),
+            Awaits::Link if self.remote.has_linked.load(Relaxed) => self.ask_for_page(asker),
             Awaits::Turn => {}
             _ if now < self.ask_again_at => {}
             Awaits::Link => {
-                // Any note makes this node dial, and every release ignores this one.
+                // Any note makes this node dial, and the neighbour ignores this one.
                 Note::Flushed(0).encode(&mut asker.notes);
                 self.ask_again_at = now + SILENCE;
             }

@@ -13,7 +13,6 @@ use sinew_wire::PeerId;
 use sinew_wire::retained::Stamp;
 
 use super::comparison::{Asker, Comparison, Newer};
-use super::repairs::{Offered, enqueue};
 use super::wanted::Wanted;
 use crate::persistent::digest::Sums;
 
@@ -22,6 +21,15 @@ pub(super) const HEAD_START: Duration = Duration::from_millis(500);
 
 /// How often one of the waiting neighbours gets a turn, because it may have become faster than the supplier.
 const RETRY_EVERY: Duration = Duration::from_secs(5);
+
+/// A comparison that has not begun.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Offered {
+    pub(super) by: PeerId,
+    /// `None` if this node has asked for the repair itself.
+    pub(super) sum: Option<u64>,
+    pub(super) with_recent: bool,
+}
 
 #[derive(Debug, Default)]
 pub(super) struct Comparisons {
@@ -36,7 +44,10 @@ impl Comparisons {
     pub(super) fn add(&mut self, new: Offered) {
         // The running comparison may have passed the updates that this one is meant to find.
         self.running.retain(|old| !new.with_recent || old.remote.node() != new.by);
-        enqueue(&mut self.offered, new);
+        match self.offered.iter_mut().find(|old| old.by == new.by) {
+            Some(old) => *old = Offered { with_recent: old.with_recent || new.with_recent, ..new },
+            None => self.offered.push_back(new),
+        }
     }
 
     pub(super) fn is_empty(&self) -> bool {

@@ -16,7 +16,6 @@ mod listing;
 mod outbox;
 mod progress;
 mod receive;
-mod repairs;
 pub(crate) mod state;
 mod wanted;
 

@@ -10,7 +10,7 @@ use sinew_wire::spread::{Cause, Note};
 
 use super::flight::Flight;
 use super::listing::Listing;
-use crate::persistent::digest::{Differences, PAGES_PER_TURN};
+use crate::persistent::digest::Differences;
 use crate::retained::value::Value;
 
 /// A larger value is offered first, because the node may get it from several neighbours.
@@ -48,21 +48,14 @@ impl Reason {
     }
 
     fn note(self, value: &Value, is_link_slow: bool) -> Note<'_> {
+        let most_bytes = if is_link_slow { TINY_VALUE } else { SMALL_VALUE };
         match self {
             Self::Own(_) => Note::Value(Cause::Own, value.exported()),
             Self::Forwarded(stamp) => Note::Offer(Cause::Update, stamp, value.topic()),
-            Self::PassOn(_) => {
-                value_or_offer(Cause::Update, value, if is_link_slow { TINY_VALUE } else { SMALL_VALUE })
-            }
+            Self::PassOn(_) if value.entry_bytes() <= most_bytes => Note::Value(Cause::Update, value.exported()),
+            Self::PassOn(_) => Note::Offer(Cause::Update, value.stamp(), value.topic()),
             Self::Wanted(cause) => Note::Value(cause, value.exported()),
         }
-    }
-}
-
-fn value_or_offer(cause: Cause, value: &Value, most_bytes: usize) -> Note<'_> {
-    match value.entry_bytes() <= most_bytes {
-        true => Note::Value(cause, value.exported()),
-        false => Note::Offer(cause, value.stamp(), value.topic()),
     }
 }
 
@@ -79,10 +72,6 @@ pub(super) struct Outbox {
     /// The page of stamps that the node has asked for, and the number of its last request.
     listing: Option<Listing>,
     last_listed: Option<u64>,
-    /// The repair of a node that does not compare stamps.
-    pub(super) repair: Option<Differences>,
-    /// Updates and a repair take turns.
-    is_repairs_turn: bool,
     /// Bytes sent for repairs.
     pub(super) repair_bytes: u64,
 }
@@ -97,8 +86,6 @@ impl Outbox {
             max_topics,
             listing: None,
             last_listed: None,
-            repair: None,
-            is_repairs_turn: false,
             repair_bytes: 0,
         }
     }
@@ -108,7 +95,7 @@ impl Outbox {
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        self.len() == 0 && self.listing.is_none() && self.repair.is_none() && self.flight.is_empty()
+        self.len() == 0 && self.listing.is_none() && self.flight.is_empty()
     }
 
     /// Returns whether [`Self::advance`] must be called.
@@ -161,18 +148,11 @@ impl Outbox {
             self.make_all_due();
         }
 
-        if !self.flight.has_room() || (self.due.is_empty() && self.repair.is_none()) {
+        if !self.flight.has_room() || self.due.is_empty() {
             return (!self.later.is_empty()).then_some(self.later_at);
         }
 
-        // The offers of a repair must not outrun the answers to them.
-        let is_answering = self.due.peek_lru().is_some_and(|(_, reason)| *reason == Reason::Wanted(Cause::Repair));
-        self.is_repairs_turn = self.repair.is_some() && !is_answering && (self.due.is_empty() || !self.is_repairs_turn);
-        if self.is_repairs_turn {
-            self.send_repair(now);
-        } else {
-            self.send_due(read, now);
-        }
+        self.send_due(read, now);
         Some(now)
     }
 
@@ -219,36 +199,6 @@ impl Outbox {
         if !batch.is_empty() {
             self.flight.send_batch(&batch, own_updates, now);
         }
-    }
-
-    fn send_repair(&mut self, now: Instant) {
-        let mut batch = BytesMut::new();
-        for _ in 0..PAGES_PER_TURN {
-            let Some(page) = self.repair.as_mut().and_then(Iterator::next) else {
-                self.repair = None;
-                Note::Repaired.encode(&mut batch);
-                break;
-            };
-
-            for value in &page {
-                value_or_offer(Cause::Repair, value, SMALL_VALUE).encode(&mut batch);
-                if batch.len() >= self.flight.batch_bytes() {
-                    self.send_repair_batch(&batch.split(), now);
-                }
-            }
-            if !self.flight.has_room() {
-                break;
-            }
-        }
-
-        if !batch.is_empty() {
-            self.send_repair_batch(&batch, now);
-        }
-    }
-
-    fn send_repair_batch(&mut self, batch: &[u8], now: Instant) {
-        self.repair_bytes += batch.len() as u64;
-        self.flight.send_batch(batch, 0, now);
     }
 }
 

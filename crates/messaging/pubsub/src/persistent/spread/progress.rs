@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use sinew_core::Progress;
 use sinew_wire::PeerId;
 
-use super::repairs::Offered;
+use super::comparisons::Offered;
 use super::state::{Spread, is_gone};
 use crate::hub::{Hub, PubSub};
 use crate::shortfall::RealmInterest;
@@ -42,7 +42,6 @@ impl PubSub {
 impl Spread {
     /// Returns whether any neighbour has yet to show that it has nothing newer.
     fn ask_for_repairs(&mut self) -> bool {
-        let mut may_repair = self.repairs.deadline().is_none() && !self.wanted.has_repairs();
         let mut is_uncompared = false;
         for (&by, contact) in &self.contacts {
             if !contact.is_neighbour || self.catch_up.has_finished(&by) {
@@ -50,13 +49,8 @@ impl Spread {
             }
             is_uncompared = true;
 
-            let request = Offered { by, sum: None, with_recent: true };
-            if contact.outbox.flight.remote.lists_stamps() == Some(false) {
-                if std::mem::take(&mut may_repair) {
-                    self.repairs.add(request);
-                }
-            } else if !self.comparisons.covers(by) {
-                self.comparisons.add(request);
+            if !self.comparisons.covers(by) {
+                self.comparisons.add(Offered { by, sum: None, with_recent: true });
             }
         }
         is_uncompared

@@ -12,9 +12,9 @@ use sinew_wire::stamps::{StampReader, Stamped};
 use sinew_wire::{PeerId, Refusal};
 
 use super::comparison::Newer;
+use super::comparisons::Offered;
 use super::held::Version;
 use super::outbox::Reason;
-use super::repairs::Offered;
 use super::state::{Spread, is_gone};
 use crate::hub::Hub;
 use crate::node::Remote;
@@ -73,20 +73,12 @@ impl Hub {
                 if sum == self.persistence.sums.total() {
                     spread.catch_up.found_equal(remote.node());
                 }
-                spread.add_repair(Offered { by: remote.node(), sum: Some(sum), with_recent });
-            }
-            Note::Digest { with_recent, sums } => {
-                let differences = self.differences(&spread, sums, with_recent);
-                spread.contact(remote, now).outbox.repair.get_or_insert(differences);
+                spread.comparisons.add(Offered { by: remote.node(), sum: Some(sum), with_recent });
             }
             Note::List { number, with_recent, from, sums } => {
                 let mut differences = self.differences(&spread, sums, with_recent);
                 differences.skip_to(from);
                 spread.contact(remote, now).outbox.list(number, differences);
-            }
-            Note::Repaired => {
-                spread.catch_up.repaired(remote.node());
-                spread.repairs.end(remote.node());
             }
             Note::Flush(number) => {
                 let owed = &mut spread.contact(remote, now).owed_flush;
@@ -140,9 +132,6 @@ impl Hub {
 
     fn receive_version(&self, version: &Version, now: Instant) {
         let mut spread = self.spread.lock();
-        if version.cause == Cause::Repair {
-            spread.repairs.heard(version.from, now);
-        }
         if let Some(contact) = spread.contacts.get_mut(&version.from) {
             contact.outbox.has(&version.topic, version.stamp);
         }

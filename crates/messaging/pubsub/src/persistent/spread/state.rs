@@ -16,7 +16,6 @@ use super::comparisons::Comparisons;
 use super::flight::Flight;
 use super::held::{Held, Version};
 use super::outbox::{Outbox, Reason};
-use super::repairs::{Offered, Repairs};
 use super::wanted::Wanted;
 use crate::node::Remote;
 use crate::retained::value::Value;
@@ -56,7 +55,6 @@ pub(crate) struct Spread {
     pub(super) wanted: Wanted,
     pub(super) check_wanted_at: Option<Instant>,
     pub(super) comparisons: Comparisons,
-    pub(super) repairs: Repairs,
     /// When to offer the neighbours a repair, because this node has got values that they may lack too.
     pub(super) compare_at: Option<Instant>,
     pub(super) last_flush: u64,
@@ -101,9 +99,7 @@ impl Contact {
     }
 
     pub(super) fn offer_repair(&self, sum: u64, with_recent: bool, now: Instant) {
-        if self.outbox.repair.is_none() {
-            self.outbox.flight.send_note(&Note::Compare { with_recent, sum }, now);
-        }
+        self.outbox.flight.send_note(&Note::Compare { with_recent, sum }, now);
     }
 }
 
@@ -124,7 +120,6 @@ impl Spread {
             wanted: Wanted::default(),
             check_wanted_at: None,
             comparisons: Comparisons::default(),
-            repairs: Repairs::default(),
             compare_at: None,
             last_flush: 0,
             released: Vec::new(),
@@ -223,14 +218,6 @@ impl Spread {
             if contact.is_neighbour && *peer != from && contact.outbox.add(topic, Reason::PassOn(stamp)) {
                 self.work.notify_one();
             }
-        }
-    }
-
-    /// Queues a repair of the kind that the other node can give.
-    pub(super) fn add_repair(&mut self, offered: Offered) {
-        match self.members.get(&offered.by).and_then(|remote| remote.lists_stamps()) {
-            Some(false) => self.repairs.add(offered),
-            Some(true) | None => self.comparisons.add(offered),
         }
     }
 

@@ -9,7 +9,6 @@ use sinew_access::Permit;
 use sinew_connection::clock;
 use sinew_core::Progress;
 use sinew_pubsub::{RealmInterest, Replicas, RetainedMark, RetainedView};
-use sinew_wire::Features;
 use sinew_wire::entry::{Entries, Entry};
 use sinew_wire::retained::{Record, Stamp};
 
@@ -28,8 +27,6 @@ struct Realm {
     mesh: Mesh,
     /// The bytes per tick of each node's link, in each direction.
     rates: Vec<usize>,
-    /// The nodes that have the features of 0.1.7.
-    old: Vec<usize>,
     /// The bytes of the next frame that have crossed already, by sender and receiver.
     crossed: BTreeMap<(usize, usize), usize>,
     bytes: BTreeMap<(usize, usize), usize>,
@@ -45,7 +42,7 @@ impl Realm {
             this.service.hub.set_realm_interest(RealmInterest::Known);
             this.service.hub.persist_sdk_values();
         }
-        Self { mesh, rates: rates.to_vec(), old: Vec::new(), crossed: BTreeMap::new(), bytes: BTreeMap::new() }
+        Self { mesh, rates: rates.to_vec(), crossed: BTreeMap::new(), bytes: BTreeMap::new() }
     }
 
     /// Gives one node a value without spreading it. An empty one is a deletion.
@@ -122,11 +119,8 @@ impl Realm {
     }
 
     fn dial(&mut self, a: usize, b: usize) {
-        let is_current = !self.old.contains(&a) && !self.old.contains(&b);
-        for (near, far) in [(a, b), (b, a)] {
-            let features = if is_current { Features::RELEASE_0_2_0 } else { Features::default() };
-            self.mesh.inbound(near, far).set_features(features);
-        }
+        self.mesh.inbound(a, b).note_link();
+        self.mesh.inbound(b, a).note_link();
         self.mesh.connect(a, b);
         self.crossed.retain(|pair, _| *pair != (a, b) && *pair != (b, a));
     }
@@ -252,29 +246,16 @@ async fn a_view_waits_for_a_silent_neighbour_however_long_that_takes() {
 
 #[tokio::test(start_paused = true)]
 async fn a_view_is_not_complete_with_a_value_that_an_earlier_neighbour_has_deleted() {
-    for old in [vec![], vec![1], vec![2]] {
-        let mut realm = Realm { old, ..Realm::new(&[FAST, FAST, THIN]) };
-        realm.set(1, 0, 2, 0);
-        realm.set(2, 0, 1, 5_000);
+    let mut realm = Realm::new(&[FAST, FAST, THIN]);
+    realm.set(1, 0, 2, 0);
+    realm.set(2, 0, 1, 5_000);
 
-        // Both have no values, so their digests are equal.
-        realm.offer(1, 0);
-        realm.run(1).await;
+    // Both have no values, so their digests are equal.
+    realm.offer(1, 0);
+    realm.run(1).await;
 
-        realm.complete_within(&mut realm.view(0), 5).await;
-        assert!(realm.values(0).is_empty());
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_node_of_the_last_release_sends_its_values_unasked() {
-    let mut realm = Realm { old: vec![1], ..Realm::new(&[FAST, THIN]) };
-    realm.fill(0, 100, 1 << 40, 1_000);
-    realm.fill(1, 101, 1, 1_000);
-
-    realm.complete_within(&mut realm.view(0), 10).await;
-    assert_eq!(realm.values(0), realm.newest());
-    assert!(realm.sent(1, 0) > 100_000);
+    realm.complete_within(&mut realm.view(0), 5).await;
+    assert!(realm.values(0).is_empty());
 }
 
 #[tokio::test(start_paused = true)]
@@ -312,7 +293,6 @@ proptest! {
     #[test]
     fn a_view_is_never_complete_early_and_the_nodes_converge(
         rates in prop::collection::vec(prop::sample::select(vec![4 * THIN, FAST]), 2..=4),
-        old in prop::option::weighted(0.3, 1..4_usize),
         updates in prop::collection::vec((0..4_usize, 0..16_usize, 1..9_u64), 0..60),
         // A node with several pages of stamps.
         bulk in prop::option::weighted(0.15, 0..4_usize),
@@ -326,7 +306,7 @@ proptest! {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
         runtime.expect("starts").block_on(async {
             let nodes = rates.len();
-            let mut realm = Realm { old: old.into_iter().collect(), ..Realm::new(&rates) };
+            let mut realm = Realm::new(&rates);
             if let Some(node) = bulk {
                 (16..3_000).for_each(|number| realm.set(node % nodes, number, 1 + 977 * number as u64, 1));
             }
@@ -347,8 +327,6 @@ proptest! {
                     match fault {
                         Fault::BrokenLink => realm.mesh.disconnect(0, other),
                         Fault::LostRequests => realm.mesh.remote(0, other).discard_queue(),
-                        // The repair of 0.1.7 cannot show that a part of it is missing.
-                        Fault::LostAnswers if old == Some(other) => {}
                         Fault::LostAnswers => realm.mesh.remote(other, 0).discard_queue(),
                         Fault::Doubt => realm.mesh.nodes[0].service.hub.doubt_retained(),
                     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 use sinew_pubsub::{ForwardConfig, PubSubConfig, Replicas, RetainedMark};
-use sinew_wire::{Control, Features};
+use sinew_wire::Control;
 
 use super::rt;
 use crate::support::mesh::{Mesh, node_id};
@@ -17,7 +17,7 @@ fn ring(size: usize) -> Mesh {
         mesh.nodes[node].service.hub.persist_sdk_values();
         set_heirs(&mesh, node, &[usize::from(node == 0)]);
         for other in (0..size).filter(|other| *other != node) {
-            mesh.inbound(node, other).set_features(Features::RELEASE_0_2_0);
+            mesh.inbound(node, other).note_link();
         }
         mesh.connect(node, (node + 1) % size);
     }

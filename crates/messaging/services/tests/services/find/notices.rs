@@ -68,7 +68,6 @@ impl Realm {
             let port = Arc::new(Port(id(number), Arc::clone(&wires)));
             let metrics = Metrics::new(&mut Registry::default());
             let node = Discovery::start_on(port, DiscoveryConfig::default(), id(number), metrics);
-            node.0.set_upgraded(true);
             wires.lock().nodes.insert(id(number), node.0.clone());
             node
         };
@@ -199,15 +198,11 @@ async fn a_settle_covers_a_change_whose_notice_is_under_way() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn many_readers_and_an_older_member_need_the_gossip() {
+async fn many_readers_need_the_gossip() {
     let realm = Realm::new(20);
     for node in 1..20 {
         realm.task_at(node).await;
     }
     realm.set("a");
-    assert_eq!(realm.gossip(), 1);
-
-    realm.nodes[0].0.set_upgraded(false);
-    realm.set("b");
     assert_eq!(realm.gossip(), 1);
 }

@@ -392,11 +392,6 @@ struct Callable {
     health: ProviderHealth,
 }
 
-#[derive(serde::Serialize)]
-enum Question {
-    Instances { name: String, start: u32, max: u32 },
-}
-
 fn detail() -> Detail {
     Detail { provider: client(1), instance: 1, metadata: Vec::new(), ttl_ms: 30_000, callable: None }
 }
@@ -542,7 +537,8 @@ async fn invalid_and_excess_questions_are_refused() {
     node.announce(1, "echo");
     let ask = |body: Bytes| bare.overlay.request(node.id(), Purpose::Discovery, body, TIMEOUT);
     let question = |name: &str| -> Bytes {
-        codec::encode(&Question::Instances { name: name.into(), start: 0, max: u32::MAX }).into()
+        const LISTING: u32 = 5;
+        codec::encode(&(LISTING, name, 0_u32, u32::MAX)).into()
     };
     for body in [Bytes::new(), Bytes::from(vec![7; 1_000]), Bytes::from(vec![0; 100_000]), question("a.*")] {
         assert_eq!(ask(body).await, Err(RequestError::Refused));
@@ -588,9 +584,7 @@ async fn procedures_are_called_by_what_their_node_says_of_them() {
     let set = here.discovery.providers("sum", TIMEOUT).await.expect("two can be called");
     let seen: Vec<_> =
         set.instances.iter().map(|at| (at.node, at.id, at.provider, &*at.region, &*at.procedure)).collect();
-    // These nodes have no membership, so the asker could be one whose cache ignores logins.
-    let uncached = Procedure { cache: None, ..procedure };
-    let expected = [1, 2].map(|n| (there.id(), ids[n as usize - 1], client(n), "eu", &uncached));
+    let expected = [1, 2].map(|n| (there.id(), ids[n as usize - 1], client(n), "eu", &procedure));
     assert_eq!(seen, expected);
     assert_eq!(here.discovery.providers_now("sum").map(|set| set.revision), Some(set.revision), "it is kept");
 

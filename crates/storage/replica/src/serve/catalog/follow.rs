@@ -151,8 +151,6 @@ impl Follower {
             return Err(LogError::no_leader().into());
         }
 
-        // An old log switches now, and not only with this node's first write.
-        local.log.leader().await?;
         local.log.read_index().await?;
         let contents = fetch::of_replica(local);
         // A replica that restarts empties its state.

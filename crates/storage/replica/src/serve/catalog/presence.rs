@@ -3,7 +3,7 @@
 /// What such a node tells the others, in a tag. One that has or awaits a store has no tag.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Opinion {
-    /// It has no sign of a store, but has not met its addresses. Release 0.1.7 takes this for no tag.
+    /// It has no sign of a store, but has not met its addresses.
     Undecided,
     /// It has no sign of a store, and waits for none of its own addresses.
     Open,

@@ -32,14 +32,7 @@ impl StoreClient {
     /// Some of the last messages, oldest first, and the `through` for those before them. That is 0 if there are none.
     pub async fn latest(&self, latest: &Latest) -> Result<(Vec<StoredMessage>, u64), Rejection> {
         let Found { messages, page, .. } = found(self.ask(Request::Latest(latest.clone())).await)?;
-        let through = match messages.first() {
-            _ if !page.at_end => page.next,
-            Some(only) => only.seq.saturating_sub(1),
-            // It was removed between its selection and the read.
-            None if page.missed > 0 => latest.through,
-            None => 0,
-        };
-        Ok((messages, through))
+        Ok((messages, page.next))
     }
 
     /// Like [`Self::fetch`], for the node itself: it checks no permission, and each message tells its
