@@ -38,10 +38,11 @@ from .errors import (
 
 if _typing.TYPE_CHECKING:
     from . import blocking
+    from ._attempt import Attempt
     from ._lock import Lock
     from ._objects import Objects
     from ._request import Request
-    from ._runner import Attempt, Runner
+    from ._runner import Runner
     from ._streams import Bucket, DeadLetters, Job, Queue, Receipt, Stream
     from ._transaction import Transaction
     from .options import Attention, Cache
@@ -97,7 +98,7 @@ if not _typing.TYPE_CHECKING:
         "Lock": "_lock",
         "Objects": "_objects",
         "Request": "_request",
-        "Attempt": "_runner",
+        "Attempt": "_attempt",
         "Runner": "_runner",
         "Bucket": "_streams",
         "DeadLetters": "_streams",

@@ -10,10 +10,11 @@ import sys
 from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, TypeVar, Unpack, overload
 
-from . import _codec, _native, _node, _session
+from . import _codec, _marks, _native, _node, _session
 from ._arguments import as_list
-from ._codec import BYTES, NOTHING, Kind, Result
+from ._codec import BYTES, NOTHING
 from ._feeds import Demand, Feed, Subscription
+from ._kinds import Kind, Result
 from ._lazy import Module, exports
 from ._log import log
 from ._node import Node
@@ -51,7 +52,7 @@ TEST_SERVER = "_SINEW_TEST_SERVER"
 _DEFAULTS = {"close_timeout": 5.0, "send_timeout": 20.0}
 
 
-def _reader(kind: Any) -> _codec.Decode | None:
+def _reader(kind: Any) -> _marks.Decode | None:
     """Decodes results, or is `None` for a `Reply`.
 
     Made before the call, so that a type that cannot be read fails without executing anything.
@@ -62,9 +63,9 @@ def _reader(kind: Any) -> _codec.Decode | None:
     return None if kind is not str and kind is records.Reply else _codec.decoder(kind)
 
 
-def _read(decode: _codec.Decode | None, body: bytes, mark: _codec.Mark, headers: _codec.RawHeaders = ()) -> Any:
+def _read(decode: _marks.Decode | None, body: bytes, mark: _marks.Mark, headers: _marks.RawHeaders = ()) -> Any:
     if decode is None:
-        return records.Reply(body, _codec.text_headers(headers), _received=(body, mark))
+        return records.Reply(body, _marks.text_headers(headers), _received=(body, mark))
     try:
         return decode(body, mark)
     except ValueError as problem:
@@ -125,7 +126,7 @@ class Client(Closing):
         is_untried = not with_trace and not isinstance(payload, bytes | str)
         if is_untried and self._native.try_publish_encoded(topic, encoded, mark):
             return
-        publish = _native.publish(self._native, topic, encoded, _codec.marked(with_trace, mark), False, None)
+        publish = _native.publish(self._native, topic, encoded, _marks.marked(with_trace, mark), False, None)
         await self._send(publish, awaits_answer=bool(options.get("require_subscribers")))
         if not options:
             # The fast way refuses now and then, so that a loop of publishes does not starve the other tasks.
@@ -290,7 +291,7 @@ class Client(Closing):
         items: Iterable[object] | AsyncIterable[object],
         options: Mapping[str, Any],
         needs_answer: bool,
-    ) -> AsyncGenerator[tuple[bytes, _codec.Mark], None]:
+    ) -> AsyncGenerator[tuple[bytes, _marks.Mark], None]:
         if isinstance(items, str | bytes):
             raise TypeError("items must be an iterable of payloads, not one payload")
         answers, sender = await self._run(_native.open_call(self._native, name, None, options, needs_answer))

@@ -9,32 +9,23 @@ import functools
 import re
 import reprlib
 import types
-from collections.abc import Callable, Iterable, Mapping
-from typing import TYPE_CHECKING, Annotated, Any, Literal, TypeAlias, TypeVar, Union, get_args, get_origin
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING, Annotated, Any, TypeAlias, Union, get_args, get_origin
 
-from ._kinds import UNIONS, Ambiguous, is_text, members, per_type
+from ._kinds import UNIONS, Ambiguous, Kind, T, is_text, members, per_type
 from ._lazy import Module
+from ._marks import JSON_MARKS, Decode, Mark, marked
 from ._native import mark_for
 
 if TYPE_CHECKING:
     import json
 
-    import typing_extensions
-
     from . import _convert, _reading, _writing
-
-    T = typing_extensions.TypeVar("T", default=Any)
-    Result = typing_extensions.TypeVar("Result", default=bytes)
-    # Unlike `type`, it covers unions.
-    Kind: TypeAlias = typing_extensions.TypeForm[T]
 else:
     json = Module("json")
     _convert = Module("._convert")
     _reading = Module("._reading")
     _writing = Module("._writing")
-
-    T, Result = TypeVar("T"), TypeVar("Result")
-    Kind = type
 
 BYTES: Any = bytes
 """The default of `result`, in a form that type checkers accept for any `Result`."""
@@ -42,15 +33,6 @@ BYTES: Any = bytes
 Json: TypeAlias = Annotated[T, "json"]
 """`Json[str]` is a string in JSON's quotes, for clients of other protocols. A plain `str` is bare text."""
 
-RawHeaders: TypeAlias = Iterable[tuple[str, bytes]]
-
-Mark: TypeAlias = Literal["text", "bytes", "json", "base64", "utf8", "mixed"] | None
-"""What a payload is, where its bytes alone are ambiguous."""
-
-Decode: TypeAlias = Callable[[bytes, Mark], Any]
-
-_TEXT_HEADER, _KIND_HEADER = "Sinew-Text", "Sinew-Kind"
-_JSON_MARKS = ("json", "base64", "utf8", "mixed")
 _BUILT_IN = (dict, list, tuple, str, int, float, types.NoneType)
 _BINARY = (bytes, bytearray)
 
@@ -80,13 +62,6 @@ def pack(value: object, options: Mapping[str, Any]) -> tuple[bytes, Mapping[str,
     """The payload, and the options with the header of its mark."""
     payload, mark = encode(value)
     return payload, marked(options, mark)
-
-
-def marked(options: Mapping[str, Any], mark: Mark) -> Mapping[str, Any]:
-    if mark is None:
-        return options
-    header = {_TEXT_HEADER: "1"} if mark == "text" else {_KIND_HEADER: mark}
-    return {**options, "headers": {**header, **(options.get("headers") or {})}}
 
 
 def to_json(value: object) -> tuple[bytes, Mark]:
@@ -175,11 +150,11 @@ def _text(payload: bytes, mark: Mark) -> Any:
 
 def _is_never_text(payload: bytes, mark: Mark) -> bool:
     """A reader of text gets a list, an object or a number as its JSON. That would falsify a string, or `None`."""
-    return mark in _JSON_MARKS and not payload.startswith((b"{", b"["))
+    return mark in JSON_MARKS and not payload.startswith((b"{", b"["))
 
 
 def _bytes_or(binary: Any, decode: Decode, payload: bytes, mark: Mark) -> Any:
-    if mark in _JSON_MARKS:
+    if mark in JSON_MARKS:
         return decode(payload, mark)
     if mark != "bytes":
         with contextlib.suppress(ValueError):
@@ -255,23 +230,3 @@ def load(payload: bytes, parse_float: Callable[[str], Any] | None = None) -> Any
         return json.loads(payload, parse_float=parse_float)
     except (ValueError, RecursionError) as error:
         raise ValueError(f"{reprlib.repr(payload)} is not JSON: {error}") from None
-
-
-def mark_in(headers: RawHeaders) -> Mark:
-    found: Any = None
-    for key, value in headers:
-        if key == _TEXT_HEADER:
-            return "text"
-        if key == _KIND_HEADER and found is None:
-            found = value.decode(errors="replace")
-    return found if found in ("bytes", *_JSON_MARKS) else None
-
-
-def text_headers(headers: Iterable[tuple[str, bytes]]) -> dict[str, str]:
-    """The first value of each key."""
-    found: dict[str, str] = {}
-    for key, value in headers:
-        found.setdefault(key, value.decode(errors="replace"))
-    found.pop(_TEXT_HEADER, None)
-    found.pop(_KIND_HEADER, None)
-    return found

@@ -10,7 +10,7 @@ import time
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from typing import Any, TypeAlias, get_args, get_origin
 
-from . import _codec, _native, _schema, _trace
+from . import _codec, _marks, _native, _schema, _trace
 from ._hooks import Hook, around, is_function
 from ._log import get_logger
 from ._request import Request
@@ -25,12 +25,12 @@ _RAISED, _BAD_ARGUMENT = 1, 400
 _UNTYPED = inspect.Parameter.empty
 _STREAMS = (abc.AsyncIterator, abc.AsyncIterable, abc.AsyncGenerator, abc.Iterator, abc.Iterable, abc.Generator)
 
-_Answer: TypeAlias = tuple[bytes, _codec.Mark] | tuple[bytes, _codec.Mark, Mapping[str, str]]
+_Answer: TypeAlias = tuple[bytes, _marks.Mark] | tuple[bytes, _marks.Mark, Mapping[str, str]]
 
 
 def _request(call: _native.Call) -> Request:
     headers, caller, login, left = call.details()
-    return Request(call.body(), _codec.text_headers(headers), caller, time.monotonic() + left, call, login)
+    return Request(call.body(), _marks.text_headers(headers), caller, time.monotonic() + left, call, login)
 
 
 def _item_kind(kind: Any) -> Any:
@@ -184,10 +184,10 @@ class Handler:
                     await self._run(call.send(*self._encode(item)))
 
 
-def _checked(kind: Any) -> _codec.Decode:
+def _checked(kind: Any) -> _marks.Decode:
     decode = _codec.as_bytes if kind is _UNTYPED else _codec.decoder(kind)
 
-    def checked(payload: bytes, mark: _codec.Mark) -> Any:
+    def checked(payload: bytes, mark: _marks.Mark) -> Any:
         try:
             return decode(payload, mark)
         except ValueError as problem:

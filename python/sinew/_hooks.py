@@ -8,8 +8,8 @@ from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, TypeAlias
 
 if TYPE_CHECKING:
+    from ._attempt import Attempt
     from ._request import Request
-    from ._runner import Attempt
 
 Steps: TypeAlias = Iterator[None] | AsyncIterator[None]
 HandlerHook: TypeAlias = Callable[[str, "Request | Attempt"], Steps]

@@ -6,14 +6,24 @@ import functools
 import types
 import typing
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Annotated, Any, Literal, TypeVar, Union, get_args, get_origin
+from typing import TYPE_CHECKING, Annotated, Any, Literal, TypeAlias, TypeVar, Union, get_args, get_origin
 
 from ._lazy import Module
 
 if TYPE_CHECKING:
     import dataclasses
+
+    import typing_extensions
+
+    T = typing_extensions.TypeVar("T", default=Any)
+    Result = typing_extensions.TypeVar("Result", default=bytes)
+    # Unlike `type`, it covers unions.
+    Kind: TypeAlias = typing_extensions.TypeForm[T]
 else:
     dataclasses = Module("dataclasses")
+
+    T, Result = TypeVar("T"), TypeVar("Result")
+    Kind = type
 
 R = TypeVar("R")
 UNIONS = (Union, types.UnionType)

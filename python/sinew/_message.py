@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from . import _codec
+from . import _codec, _marks
 from ._native import Message
 
 __all__ = ["Message"]
@@ -17,17 +17,17 @@ def _text(self: Message) -> str:
 
 def _json(self: Message, kind: Any = Any) -> Any:
     """The payload, parsed as JSON. Raises ValueError unless it is a `kind`."""
-    return _codec.parse(self.payload, _codec.mark_in(self.raw_headers), kind)
+    return _codec.parse(self.payload, _marks.mark_in(self.raw_headers), kind)
 
 
 def _read(self: Message, kind: Any = Any) -> Any:
     """The value that was sent, as a handler's parameter of this type would get it. Raises ValueError."""
-    return _codec.decoder(kind)(self.payload, _codec.mark_in(self.raw_headers))
+    return _codec.decoder(kind)(self.payload, _marks.mark_in(self.raw_headers))
 
 
 def _headers(self: Message) -> dict[str, str]:
     """The first value of each header, as text. `raw_headers` has all, as bytes."""
-    return _codec.text_headers(self.raw_headers)
+    return _marks.text_headers(self.raw_headers)
 
 
 for _name, _member in {"text": property(_text), "json": _json, "read": _read, "headers": property(_headers)}.items():

@@ -8,15 +8,13 @@ import json
 import re
 from collections.abc import Callable
 from decimal import Decimal
-from typing import TYPE_CHECKING, Any, get_args, get_origin
+from typing import Any, get_args, get_origin
 
 from . import _aliases, _libraries, _scalars
 from ._convert import converter
 from ._kinds import field_types, is_text, members, parts
 from ._leaves import forms_of, leaves, path_of
-
-if TYPE_CHECKING:
-    from ._codec import Decode, Mark
+from ._marks import Decode, Mark
 
 _BINARY = (bytes, bytearray)
 

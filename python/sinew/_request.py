@@ -6,7 +6,7 @@ import time
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from . import _codec, _native
+from . import _marks, _native
 from .errors import AppError
 from .records import Readable
 
@@ -53,5 +53,5 @@ class Request(Readable):
     def _bytes(self) -> bytes:
         return self.body
 
-    def _mark(self) -> _codec.Mark:
+    def _mark(self) -> _marks.Mark:
         return None if self._call is None else self._call.mark()

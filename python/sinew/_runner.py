@@ -5,10 +5,10 @@ from __future__ import annotations
 import inspect
 import traceback
 from collections.abc import Callable
-from dataclasses import dataclass, field
 from typing import Any
 
-from . import _codec, _native, _pulse, _rows, _signals, _trace
+from . import _codec, _marks, _native, _pulse, _rows, _signals, _trace
+from ._attempt import Attempt
 from ._hooks import Hook, around, is_function
 from ._log import log
 from ._services import Threads, until_ended
@@ -23,20 +23,6 @@ _MAX_OVERDUE_THREADS = 100
 
 # The store does not count an attempt whose reason has these words of its refusal.
 _DISKS_FULL = "the disks of the replicas are full"
-
-
-@dataclass(frozen=True, slots=True)
-class Attempt(StoredMessage):
-    """A job as the handler of a runner gets it. Returning finishes the job, and raising fails this attempt."""
-
-    deliveries: int = 1
-    """Including this one."""
-    _attempt: _native.Attempt | None = field(default=None, repr=False, compare=False)
-
-    @property
-    def cancelled(self) -> bool:
-        """Its time is over, its job is lost, or its runner is gone. An `async def` is cancelled; a thread must ask."""
-        return self._attempt is not None and self._attempt.has_ended()
 
 
 def ungrouped(error: BaseException) -> BaseException:
@@ -78,7 +64,7 @@ def _reader(kind: Any) -> Callable[[Attempt], Any]:
 
     def read(job: Attempt) -> Any:
         try:
-            return decode(job.payload, _codec.mark_in(job.raw_headers))
+            return decode(job.payload, _marks.mark_in(job.raw_headers))
         except ValueError as problem:
             raise GiveUp(f"invalid job: {problem}") from None
 

@@ -13,7 +13,7 @@ import sys
 from collections.abc import Iterator, Mapping
 from typing import Any, Literal, TypeAlias
 
-from ._codec import RawHeaders
+from ._marks import RawHeaders
 
 Trace: TypeAlias = Mapping[str, str]
 """The header `traceparent`, and possibly `tracestate`."""

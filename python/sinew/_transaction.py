@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any, Protocol, Self, TypeVar, Unpack
 
 from . import _codec, _native
-from ._runner import Attempt
+from ._attempt import Attempt
 from ._session import Session
 from ._streams import Bucket, Delivery, Queue
 from ._trace import traced

@@ -5,13 +5,11 @@ from __future__ import annotations
 import json
 import math
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from . import _convert, _libraries, _unions
 from ._leaves import children, forms_of, leaves, path_of
-
-if TYPE_CHECKING:
-    from ._codec import Mark
+from ._marks import Mark
 
 _BINARY = (bytes, bytearray)
 

@@ -10,7 +10,8 @@ from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Se
 from typing import TYPE_CHECKING, Any, TypeVar, Unpack, overload
 
 from . import _client, _feeds, _services, _views
-from ._codec import BYTES, NOTHING, Kind, Result
+from ._codec import BYTES, NOTHING
+from ._kinds import Kind, Result
 from ._lazy import Module, exports
 from ._native import Message
 from ._node import Node

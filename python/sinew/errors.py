@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Literal
 
 from . import _codec, _native
-from ._codec import Kind, T
+from ._kinds import Kind, T
 from ._lazy import Module
 
 if TYPE_CHECKING:

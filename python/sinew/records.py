@@ -7,8 +7,8 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, Generic, Literal, TypeAlias, TypeVar
 
-from . import _codec
-from ._codec import Kind, Result, T
+from . import _codec, _marks
+from ._kinds import Kind, Result, T
 from ._message import Message as Message
 from .errors import Error
 
@@ -23,7 +23,7 @@ class Readable:
     def _bytes(self) -> bytes:
         raise NotImplementedError
 
-    def _mark(self) -> _codec.Mark:
+    def _mark(self) -> _marks.Mark:
         raise NotImplementedError
 
     @property
@@ -114,16 +114,16 @@ class Reply(Readable):
 
     body: bytes
     headers: Mapping[str, str] = field(default_factory=dict)
-    _received: tuple[bytes, _codec.Mark] | None = field(default=None, repr=False, compare=False, kw_only=True)
+    _received: tuple[bytes, _marks.Mark] | None = field(default=None, repr=False, compare=False, kw_only=True)
 
-    def _encoded(self) -> tuple[bytes, _codec.Mark]:
+    def _encoded(self) -> tuple[bytes, _marks.Mark]:
         """A reply that a handler passes on keeps its mark."""
         return self._received if self._received and self._received[0] is self.body else _codec.encode(self.body)
 
     def _bytes(self) -> bytes:
         return self._encoded()[0]
 
-    def _mark(self) -> _codec.Mark:
+    def _mark(self) -> _marks.Mark:
         return self._encoded()[1]
 
 
@@ -279,13 +279,13 @@ class StoredMessage(Readable):
 
     @property
     def headers(self) -> dict[str, str]:
-        return _codec.text_headers(self.raw_headers)
+        return _marks.text_headers(self.raw_headers)
 
     def _bytes(self) -> bytes:
         return self.payload
 
-    def _mark(self) -> _codec.Mark:
-        return _codec.mark_in(self.raw_headers)
+    def _mark(self) -> _marks.Mark:
+        return _marks.mark_in(self.raw_headers)
 
 
 @dataclass(frozen=True, slots=True)
@@ -297,12 +297,12 @@ class Entry(Readable):
     revision: int
     time: datetime
     deleted: bool
-    _stored_mark: _codec.Mark = field(default=None, repr=False, compare=False)
+    _stored_mark: _marks.Mark = field(default=None, repr=False, compare=False)
 
     def _bytes(self) -> bytes:
         return self.value
 
-    def _mark(self) -> _codec.Mark:
+    def _mark(self) -> _marks.Mark:
         return self._stored_mark
 
 

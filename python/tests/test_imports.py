@@ -105,6 +105,10 @@ def test_a_process_that_has_used_no_record_reads_pickles_of_this_release_and_of_
         assert run(start, f"import pickle; print(pickle.loads({data!r}))") == f"{values}\n"
 
 
+def test_the_pickle_of_an_attempt_finds_its_class_where_0_2_0_had_it() -> None:
+    assert pickle.loads(b"csinew._runner\nAttempt\n.") is sinew.Attempt
+
+
 @pytest.mark.parametrize("module", [sinew, sinew.blocking])
 def test_all_annotations_can_be_evaluated(module: Any) -> None:
     """`serve` does that with a handler, which may be a method of a client."""
