@@ -1,13 +1,12 @@
-"""pydantic may write a field under a name that it does not read, and would then give it its default."""
+"""pydantic may write a field under a name that it does not read, and would then give it its default or refuse it."""
 
 from __future__ import annotations
 
 import dataclasses
-import functools
 from collections.abc import Mapping
 from typing import Any, NamedTuple, get_args, get_origin
 
-from ._kinds import field_types, members, parts
+from ._kinds import field_types, members, parts, per_type
 
 
 class _Field(NamedTuple):
@@ -16,10 +15,10 @@ class _Field(NamedTuple):
     read_from: list[list[Any]]
 
 
-@functools.lru_cache(maxsize=1024)
+@per_type
 def _fields(kind: Any) -> list[_Field]:
     infos = getattr(kind, "__pydantic_fields__", None) or getattr(kind, "model_fields", {})
-    config = getattr(kind, "model_config", None) or getattr(kind, "__pydantic_config__", {})
+    config = _config(kind)
 
     fields = []
     for name, hint in field_types(kind).items():
@@ -35,6 +34,20 @@ def _fields(kind: Any) -> list[_Field]:
     return fields
 
 
+def _config(kind: Any) -> Any:
+    return getattr(kind, "model_config", None) or getattr(kind, "__pydantic_config__", {})
+
+
+@per_type
+def _computed_keys(kind: Any) -> set[str]:
+    """The keys of computed fields, if the model would refuse them or keep them as extra fields."""
+    if _config(kind).get("extra") not in ("forbid", "allow"):
+        return set()
+    computed = getattr(getattr(kind, "__pydantic_decorators__", None), "computed_fields", {})
+    keys = {decorator.info.alias or name for name, decorator in computed.items()}
+    return keys - {path[0] for field in _fields(kind) for path in field.read_from}
+
+
 def types_by_key(kind: Any) -> dict[Any, Any]:
     """The types of a record's fields, under every key that a field may have in JSON."""
     return {
@@ -45,8 +58,10 @@ def types_by_key(kind: Any) -> dict[Any, Any]:
 
 
 def has_unread_names(kind: Any) -> bool:
-    fields = [field for part in parts(kind) if isinstance(part, type) for field in _fields(part)]
-    return any([name] not in field.read_from for field in fields for name in field.written_as)
+    records = [part for part in parts(kind) if isinstance(part, type)]
+    fields = [field for record in records for field in _fields(record)]
+    is_renamed = any([name] not in field.read_from for field in fields for name in field.written_as)
+    return is_renamed or any(map(_computed_keys, records))
 
 
 def renamed(kind: Any, value: Any) -> Any:
@@ -55,7 +70,7 @@ def renamed(kind: Any, value: Any) -> Any:
         return value
 
     choices = members(kind)
-    records = [choice for choice in choices if isinstance(choice, type) and _fields(choice)]
+    records = [choice for choice in choices if isinstance(choice, type) and (_fields(choice) or _computed_keys(choice))]
     for record in records:
         if getattr(record, "__pydantic_root_model__", False):
             return renamed(_fields(record)[0].kind, value)
@@ -63,7 +78,7 @@ def renamed(kind: Any, value: Any) -> Any:
     # A plain dict in the union keeps its keys.
     may_be_plain = any((get_origin(choice) or choice) in (dict, Mapping, Any) for choice in choices)
     if records and isinstance(value, dict) and not may_be_plain:
-        return _renamed_fields(max(map(_fields, records), key=lambda fields: _likeness(fields, value)), value)
+        return _renamed_fields(max(records, key=lambda record: _likeness(record, value)), value)
 
     for choice in choices:
         items = [item for item in get_args(choice) if item is not ...]
@@ -75,16 +90,18 @@ def renamed(kind: Any, value: Any) -> Any:
     return value
 
 
-def _likeness(fields: list[_Field], value: dict[str, Any]) -> tuple[int, int]:
-    """How many of these fields the value has, and how many of them pydantic finds by itself."""
+def _likeness(record: Any, value: dict[str, Any]) -> tuple[int, int]:
+    """How many of the record's fields the value has, and how many of them pydantic finds by itself."""
+    fields = _fields(record)
     read = [any(path[0] in value for path in field.read_from) for field in fields]
     written = [any(name in value for name in field.written_as) for field in fields]
-    return sum(map(any, zip(read, written, strict=True))), sum(read)
+    return sum(map(any, zip(read, written, strict=True))) + len(_computed_keys(record) & value.keys()), sum(read)
 
 
-def _renamed_fields(fields: list[_Field], value: dict[str, Any]) -> dict[str, Any]:
+def _renamed_fields(record: Any, value: dict[str, Any]) -> dict[str, Any]:
+    fields, computed = _fields(record), _computed_keys(record)
     unread = value.keys() - {path[0] for field in fields for path in field.read_from}
-    result = dict(value)
+    result = {key: item for key, item in value.items() if key not in computed}
     for field in fields:
         if path := next((path for path in field.read_from if path[0] in value), None):
             if len(path) == 1:

@@ -2,12 +2,9 @@
 
 from __future__ import annotations
 
-import collections
 import contextlib
 import enum
 import functools
-import re
-import reprlib
 import types
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Annotated, Any, TypeAlias, Union, get_args, get_origin
@@ -18,12 +15,10 @@ from ._marks import JSON_MARKS, Decode, Mark, marked
 from ._native import mark_for
 
 if TYPE_CHECKING:
-    import json
-
-    from . import _convert, _reading, _writing
+    from . import _convert, _json, _reading, _writing
 else:
-    json = Module("json")
     _convert = Module("._convert")
+    _json = Module("._json")
     _reading = Module("._reading")
     _writing = Module("._writing")
 
@@ -33,11 +28,8 @@ BYTES: Any = bytes
 Json: TypeAlias = Annotated[T, "json"]
 """`Json[str]` is a string in JSON's quotes, for clients of other protocols. A plain `str` is bare text."""
 
-_BUILT_IN = (dict, list, tuple, str, int, float, types.NoneType)
+_BUILT_IN = frozenset({dict, list, tuple, str, int, float, bool, types.NoneType})
 _BINARY = (bytes, bytearray)
-
-# A key that was no string. A repeated key is never the first of its object.
-_CONVERTED_KEY = re.compile(rb',"(?:-?\d[\d.e+-]*|true|false|null)":')
 
 
 class _Nothing(bytes):
@@ -53,7 +45,7 @@ def encode(value: object) -> tuple[bytes, Mark]:
         return value, mark_for(value)
     if isinstance(value, str):
         return value.encode(), mark_for(value)
-    if isinstance(value, bytearray | memoryview):
+    if isinstance(value, (bytearray, memoryview)):
         return encode(bytes(value))
     return to_json(value)
 
@@ -65,43 +57,26 @@ def pack(value: object, options: Mapping[str, Any]) -> tuple[bytes, Mapping[str,
 
 
 def to_json(value: object) -> tuple[bytes, Mark]:
-    forms: set[Mark] = set()
-    try:
-        payload = _dump(value, forms)
-    except (TypeError, ValueError) as problem:
-        raise _writing.located(problem, value, lambda part: _dump(part, set())) from None
-
-    if forms:
-        return payload, forms.pop() if len(forms) == 1 else "mixed"
-    return payload, "json" if payload.startswith((b'"', b"n")) else None
+    payload, mark = _plain_json(value), None
+    if payload is None:
+        payload, mark = _writing.write(value)
+    _json.check_depth(payload)
+    return payload, mark or ("json" if payload.startswith((b'"', b"n")) else None)
 
 
-def _dump(value: Any, forms: set[Mark]) -> bytes:
-    """Adds the forms in which it writes bytes to `forms`. Numbers, lists and dicts do not import the converters."""
+def _plain_json(value: Any) -> bytes | None:
+    """Numbers, lists and dicts do not import the converters. `None` if they are needed, also to explain a failure."""
     first = value[0] if type(value) is list and value else value
-    if not isinstance(first, _BUILT_IN) and (payload := _writing.by_library(value, forms)):
-        return payload
+    # A glance saves most attempts that would fail.
+    if type(first) not in _BUILT_IN:
+        return None
+    if type(first) is dict and not _BUILT_IN.issuperset(map(type, first.values())):
+        return None
 
-    # Other languages cannot read NaN.
-    writer = json.JSONEncoder(
-        separators=(",", ":"), ensure_ascii=False, allow_nan=False, default=lambda part: _writing.plain(part, forms)
-    )
     try:
-        payload = writer.encode(value).encode()
-    except TypeError:
-        # The encoder does not ask `default` about keys.
-        payload = writer.encode(_convert.all_plain(value, writer.default)).encode()
-
-    if _CONVERTED_KEY.search(payload):
-        json.loads(payload, object_pairs_hook=_refuse_repeated_keys)
-    return payload
-
-
-def _refuse_repeated_keys(pairs: list[tuple[str, Any]]) -> None:
-    """The keys 1 and "1" are the same in JSON, and a reader would keep only one of their values."""
-    if len(dict(pairs)) < len(pairs):
-        [(key, _)] = collections.Counter(key for key, _ in pairs).most_common(1)
-        raise ValueError(f"two keys would both arrive as {reprlib.repr(key)}: give all keys the same type")
+        return _json.dump(value)
+    except (TypeError, ValueError, RecursionError):
+        return None
 
 
 def encoder(kind: Any) -> Callable[[Any], tuple[bytes, Mark]]:
@@ -157,8 +132,11 @@ def _bytes_or(binary: Any, decode: Decode, payload: bytes, mark: Mark) -> Any:
     if mark in JSON_MARKS:
         return decode(payload, mark)
     if mark != "bytes":
-        with contextlib.suppress(ValueError):
+        try:
             return decode(payload, mark)
+        except ValueError as problem:
+            if isinstance(problem, _json.PastLimit):
+                raise
     return binary(payload)
 
 
@@ -176,7 +154,7 @@ def _json_or_text(kind: Any) -> Decode:
 
     def read_text(payload: bytes) -> Any:
         text = payload.decode()
-        return text if kind is Any else _convert.converter(kind)(text)
+        return text if kind is Any else _convert.converter(kind)(text, None)
 
     def decode(payload: bytes, mark: Mark) -> Any:
         if mark == "text" and not is_json:
@@ -188,7 +166,9 @@ def _json_or_text(kind: Any) -> Decode:
         try:
             return read(b"null" if is_nothing else payload, mark)
         except ValueError as problem:
-            if isinstance(problem, Ambiguous) or is_nothing or kind == Json[str] or _is_never_text(payload, mark):
+            if isinstance(problem, Ambiguous | _json.PastLimit):
+                raise
+            if is_nothing or kind == Json[str] or _is_never_text(payload, mark):
                 raise
             if may_be_text:
                 return read_text(payload)
@@ -209,7 +189,7 @@ def _has_bytes(kind: Any) -> bool:
 def _json_reader(kind: Any) -> Decode:
     if _has_bytes(kind):
         raise TypeError(f"cannot read JSON as {kind}: bytes are sent as they are, unless they are in a dataclass")
-    return (lambda payload, _: load(payload)) if kind is Any else _reading.reader(kind, load)
+    return (lambda payload, _: _json.load(payload)) if kind is Any else _reading.reader(kind)
 
 
 def parse(payload: bytes, mark: Mark, kind: Kind[T]) -> T:
@@ -223,10 +203,3 @@ def parse(payload: bytes, mark: Mark, kind: Kind[T]) -> T:
             raise
         value = decoder(kind)(payload, mark)
     return value
-
-
-def load(payload: bytes, parse_float: Callable[[str], Any] | None = None) -> Any:
-    try:
-        return json.loads(payload, parse_float=parse_float)
-    except (ValueError, RecursionError) as error:
-        raise ValueError(f"{reprlib.repr(payload)} is not JSON: {error}") from None

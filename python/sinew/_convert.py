@@ -1,4 +1,4 @@
-"""Converts between typed values and what JSON can hold."""
+"""Builds typed values from parsed JSON."""
 
 from __future__ import annotations
 
@@ -7,65 +7,28 @@ import dataclasses
 import decimal
 import enum
 import functools
+import itertools
 import json
-import pathlib
 import reprlib
 import types
 import typing
-from collections.abc import Callable, Iterable
-from typing import Annotated, Any, Literal, NotRequired, Required, TypeAlias, TypeVar, get_args, get_origin
+from collections.abc import Callable
+from typing import Annotated, Any, Literal, NamedTuple, NotRequired, Required, TypeVar, get_args, get_origin
 
 from . import _libraries, _scalars
-from ._kinds import UNIONS, Ambiguous, has_rivals, is_text, members, per_type
-
-Convert: TypeAlias = Callable[[Any], Any]
-
-
-def plain(value: Any) -> Any:
-    """What JSON can hold in place of a value that it does not know."""
-    if dump := _libraries.dumper(value):
-        return dump()
-    if dataclasses.is_dataclass(value):
-        return {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
-    if isinstance(value, enum.Enum):
-        return value.value
-    if (text := _scalars.text_of(value)) is not None:
-        return text
-    if isinstance(value, set | frozenset):
-        return list(value)
-    if hasattr(value, "tolist"):  # NumPy's arrays and numbers
-        return _with_python_times(value).tolist()
-    raise TypeError(f"cannot send a {type(value).__name__} as JSON")
+from ._kinds import UNIONS, Ambiguous, has_rivals, hints_of, is_text, members, per_type
+from ._trial import Convert, Trial
 
 
-def _with_python_times(array: Any) -> Any:
-    """NumPy gives a plain integer for a time in nanoseconds, and `None` for NaT."""
-    letter = getattr(getattr(array, "dtype", None), "kind", None)
-    if letter not in ("M", "m"):
-        return array
-
-    coarse = array.astype(f"{letter}8[us]") if array.dtype.name.endswith(("[ns]", "[ps]", "[fs]", "[as]")) else array
-    if (coarse != array).any():
-        raise ValueError(f"cannot send {reprlib.repr(array)}: it is NaT, or is finer than a microsecond")
-    return coarse
+class _Field(NamedTuple):
+    name: str
+    convert: Convert
+    is_required: bool
+    is_tag: bool
 
 
-def all_plain(value: Any, replace: Convert = plain) -> Any:
-    """Like `plain`, at every depth and for keys too."""
-    if value is None or isinstance(value, str | int | float):
-        return value
-    if isinstance(value, list | tuple):
-        return [all_plain(item, replace) for item in value]
-    if not isinstance(value, dict):
-        return all_plain(replace(value), replace)
-
-    converted = {}
-    for key, item in value.items():
-        name = all_plain(key, replace)
-        if isinstance(name, list | dict) or name in converted:
-            raise TypeError(f"cannot send {reprlib.repr(key)} as a key in JSON")
-        converted[name] = all_plain(item, replace)
-    return converted
+class _OtherTag(ValueError):
+    """A `Literal` field says that the value is meant for another member of the union."""
 
 
 def _mismatch(value: object, kind: Any) -> ValueError:
@@ -80,16 +43,16 @@ def _expect(value: Any, kind: type) -> Any:
 
 @per_type
 def converter(kind: Any) -> Convert:
-    """Builds a `kind` from parsed JSON."""
+    """Builds a `kind` from parsed JSON. The function's second argument is `None`, unless a union is being tried."""
     origin, arguments = get_origin(kind) or kind, get_args(kind)
     if kind in (Any, object) or isinstance(kind, TypeVar):
-        return lambda value: value
+        return lambda value, _: value
     if kind is float:
         return _float
     if kind in (str, int, bool, types.NoneType):
-        return lambda value: _expect(value, kind)
+        return lambda value, _: value if type(value) is kind else _expect(value, kind)
     if own := _libraries.converter(kind):
-        return own
+        return lambda value, _: own(value)
     if origin in (Annotated, Required, NotRequired):
         return converter(arguments[0])
     if origin in UNIONS:
@@ -97,151 +60,121 @@ def converter(kind: Any) -> Convert:
         return functools.partial(fit, kind, [converter(choice) for choice in arguments])
     if origin is Literal:
         return functools.partial(_one_of, kind)
-    for alias in ("__supertype__", "__value__"):  # NewType, and the `type` statement
-        if not isinstance(kind, type) and hasattr(kind, alias):
-            return lambda value: converter(getattr(kind, alias))(value)  # noqa: B023
-    if dataclasses.is_dataclass(kind) or typing.is_typeddict(kind):
-        return functools.partial(_record, kind)
-    if isinstance(kind, type) and issubclass(kind, tuple) and hasattr(kind, "_fields"):
-        return functools.partial(_named_tuple, kind)
+
+    # What these are made of is looked up on first use: types may be recursive.
+    if _is_alias(kind):
+        target = functools.cache(lambda: converter(_unaliased(kind)))
+        return lambda value, trial: target()(value, None) if trial is None else trial.once(target(), value)
+    if dataclasses.is_dataclass(origin) or typing.is_typeddict(origin):
+        return functools.partial(_record, origin, functools.cache(lambda: _fields(kind)))
+    if isinstance(origin, type) and issubclass(origin, tuple) and hasattr(origin, "_fields"):
+        return functools.partial(_named_tuple, origin, functools.cache(lambda: _fields(kind)))
     return _collection_converter(origin, arguments) or _scalar_converter(kind)
 
 
-def _float(value: Any) -> Any:
+def _is_alias(kind: Any) -> bool:
+    """NewType, and the `type` statement."""
+    return not isinstance(kind, type) and (hasattr(kind, "__supertype__") or hasattr(kind, "__value__"))
+
+
+def _unaliased(kind: Any) -> Any:
+    if not _is_alias(kind) or _libraries.owner(kind):
+        return kind
+    return _unaliased(kind.__supertype__ if hasattr(kind, "__supertype__") else kind.__value__)
+
+
+def _float(value: Any, _: Trial | None) -> Any:
     """An integer that no float equals stays an integer."""
     if type(value) is not int:
         return _expect(value, float)
     return float(value) if value.bit_length() < 1024 and float(value) == value else value
 
 
-def _first_fit(kind: Any, choices: Iterable[Convert], value: Any) -> Any:
+def _first_fit(kind: Any, choices: list[Convert], value: Any, trial: Trial | None) -> Any:
     problems = []
     for convert in choices:
         try:
-            return convert(value)
+            return convert(value, trial)
         except Ambiguous:
             raise
         except ValueError as problem:
             problems.append(problem)
-    raise problems[0] if isinstance(value, dict | list) else _mismatch(value, kind)
+    raise _no_fit(kind, value, problems)
 
 
-def _best_fit(kind: Any, choices: list[Convert], value: Any) -> Any:
-    """Takes the choice that changes the value least, and of several the first."""
-    rest = iter(choices)
-    best = _first_fit(kind, rest, value)
-    least = _changes(value, best)
-    if isinstance(value, dict | list) and least == (0, 0) and best == value:
-        return best
+def _best_fit(kind: Any, choices: list[Convert], value: Any, trial: Trial | None) -> Any:
+    if trial is None:
+        trial = Trial()
+        read = _best_fit(kind, choices, value, trial)
+        if not trial.must_repeat():
+            return read
+    if chosen := trial.chosen(choices, value):
+        return chosen(value, trial)
 
-    rivals: list[Any] = []
-    for convert in rest:
+    fits: list[tuple[Convert, Any]] = []
+    problems = []
+    for convert in choices:
         try:
-            other = convert(value)
-        except Ambiguous:
+            read = convert(value, trial)
+        except (Ambiguous, RecursionError):
             raise
-        except Exception:  # A constructor may refuse in any way, and there is a fit already.
+        except ValueError as problem:
+            problems.append(problem)
             continue
-        if _is_fallback(other, best):
+        except Exception:  # A constructor may refuse in any way, if there is a fit already.
+            if not fits:
+                raise
             continue
 
-        changes = _changes(value, other)
-        if changes < least:
-            best = other
-            least = changes
-            rivals.clear()
-        elif changes == least and _is_guess(best, other):
-            rivals.append(other)
+        fits.append((convert, read))
+        if len(fits) == 1 and trial.is_unchanged(value, read):
+            break
 
-    if rivals:
-        both = f"{type(best).__name__} and {type(rivals[0]).__name__}"
-        raise Ambiguous(
-            f"{reprlib.repr(value)} fits both {both}: use classes with a Literal field that tells them apart"
-        )
-    return best
+    if not fits:
+        raise _no_fit(kind, value, problems)
+    return trial.choose(choices, value, fits)
 
 
-def _is_guess(first: Any, other: Any) -> bool:
-    """Whether two readings differ in meaning, as two classes do. A UUID and its text differ only in form."""
-    if isinstance(first, dict) and isinstance(other, dict):
-        return any(map(_is_guess, first.values(), other.values()))
-    if first == other:
-        return False
-    if isinstance(first, list | tuple | set | frozenset) and isinstance(other, list | tuple | set | frozenset):
-        return any(map(_is_guess, first, other))
-
-    both = (first, other)
-    return all(map(_is_record, both)) or any(isinstance(one, bytes | bytearray | pathlib.PurePath) for one in both)
+def _no_fit(kind: Any, value: Any, problems: list[ValueError]) -> ValueError:
+    if not isinstance(value, dict | list):
+        return _mismatch(value, kind)
+    return min(problems, key=lambda problem: isinstance(problem, _OtherTag))
 
 
-def _is_record(value: Any) -> bool:
-    return dataclasses.is_dataclass(value) or hasattr(value, "model_dump") or hasattr(value, "__struct_fields__")
-
-
-def _is_fallback(later: Any, earlier: Any) -> bool:
-    """A dict or a str fits everything of its form, so after a stricter type it is only for what that refuses."""
-    if type(later) is str:
-        return not isinstance(earlier, bytes | bytearray | pathlib.PurePath)
-    return isinstance(later, dict) and not isinstance(earlier, dict)
-
-
-def _changes(sent: Any, read: Any) -> tuple[int, int]:
-    """How many parts of parsed JSON its conversion has lost, and how many it has filled in or respelled."""
-    if sent is read:
-        return 0, 0
-
-    is_builtin = isinstance(read, str | int | float | dict | list | tuple | set | frozenset)
-    try:
-        again = read if is_builtin else plain(read)
-    except (TypeError, ValueError):
-        return 0, 0
-
-    parts: list[tuple[int, int]] = []
-    if isinstance(sent, list) and isinstance(again, list | tuple):
-        parts += map(_changes, sent, again)
-        parts.append((0, abs(len(again) - len(sent))))
-    elif isinstance(sent, dict) and isinstance(again, dict):
-        if all(isinstance(key, str) for key in again):
-            parts += (_changes(sent[key], again[key]) for key in sent.keys() & again.keys())
-            parts.append((len(sent.keys() - again.keys()), len(again.keys() - sent.keys())))
-        else:
-            parts += map(_changes, sent.values(), again.values())
-    elif not isinstance(sent, dict | list):
-        parts.append((0, int(again != sent or not isinstance(again, type(sent)))))
-    return sum(lost for lost, _ in parts), sum(added for _, added in parts)
-
-
-def _one_of(kind: Any, value: Any) -> Any:
+def _one_of(kind: Any, value: Any, _: Trial | None) -> Any:
     for choice in get_args(kind):
         if value == (choice.value if isinstance(choice, enum.Enum) else choice):
             return choice
     raise _mismatch(value, kind)
 
 
-@functools.lru_cache(maxsize=1024)
-def _fields(kind: Any) -> list[tuple[str, Convert, bool]]:
-    """Each field's name and converter, and whether it is required. Looked up on first use: types may be recursive."""
-    hints = typing.get_type_hints(kind, localns={kind.__name__: kind}, include_extras=True)
-    if issubclass(kind, tuple):
-        return [(name, converter(hints.get(name, Any)), name not in kind._field_defaults) for name in kind._fields]
-    if typing.is_typeddict(kind):
-        return [(name, converter(hint), name in kind.__required_keys__) for name, hint in hints.items()]
-    return [
-        (field.name, converter(hints[field.name]), field.default is field.default_factory is dataclasses.MISSING)
-        for field in dataclasses.fields(kind)
-        if field.init
-    ]
+def _fields(kind: Any) -> list[_Field]:
+    record, hints = get_origin(kind) or kind, hints_of(kind, include_extras=True)
+    if issubclass(record, tuple):
+        needed = {name: name not in record._field_defaults for name in record._fields}
+    elif typing.is_typeddict(record):
+        needed = {name: name in record.__required_keys__ for name in hints}
+    else:
+        fields = [field for field in dataclasses.fields(record) if field.init]
+        needed = {field.name: field.default is field.default_factory is dataclasses.MISSING for field in fields}
+
+    # An alias would cost two frames of the stack at every level.
+    kinds = {name: _unaliased(hints.get(name, Any)) for name in needed}
+    return [_Field(name, converter(one), needed[name], get_origin(one) is Literal) for name, one in kinds.items()]
 
 
-def _record(kind: Any, value: Any) -> Any:
+def _record(kind: Any, fields: Callable[[], list[_Field]], value: Any, trial: Trial | None) -> Any:
     """Ignores unknown keys, so that a newer sender may add fields."""
     if type(value) is not dict:
         raise _mismatch(value, kind)
+    if trial is not None:
+        _check_tags(fields(), value)
+
     given = {}
-    for name, convert, is_required in _fields(kind):
+    for name, convert, is_required, _ in fields():
         if name in value:
             try:
-                given[name] = convert(value[name])
+                given[name] = convert(value[name], None) if trial is None else trial.once(convert, value[name])
             except ValueError as problem:
                 raise _in_field(name, problem) from None
         elif is_required:
@@ -249,24 +182,33 @@ def _record(kind: Any, value: Any) -> Any:
     return kind(**given)
 
 
+def _check_tags(fields: list[_Field], value: dict[str, Any]) -> None:
+    for name, convert, _, is_tag in fields:
+        if is_tag and name in value:
+            try:
+                convert(value[name], None)
+            except ValueError as problem:
+                raise _OtherTag(f"{name}: {problem}") from None
+
+
 def _in_field(name: object, problem: ValueError) -> ValueError:
     return (Ambiguous if isinstance(problem, Ambiguous) else ValueError)(f"{name!s:.100}: {problem}")
 
 
-def _mapping(convert_key: Convert, convert_item: Convert, value: Any) -> dict[Any, Any]:
+def _mapping(convert_key: Convert, convert_item: Convert, value: Any, trial: Trial | None) -> dict[Any, Any]:
     converted = {}
     for key, item in _expect(value, dict).items():
         try:
-            converted[convert_key(key)] = convert_item(item)
+            converted[convert_key(key, None)] = convert_item(item, trial)
         except ValueError as problem:
             raise _in_field(key, problem) from None
     return converted
 
 
-def _named_tuple(kind: Any, value: Any) -> Any:
+def _named_tuple(kind: Any, fields: Callable[[], list[_Field]], value: Any, trial: Trial | None) -> Any:
     if len(_expect(value, list)) > len(kind._fields):
         raise _mismatch(value, kind)
-    return _record(kind, dict(zip(kind._fields, value, strict=False)))
+    return _record(kind, fields, dict(zip(kind._fields, value, strict=False)), trial)
 
 
 def _key_converter(kind: Any) -> Convert:
@@ -275,12 +217,12 @@ def _key_converter(kind: Any) -> Convert:
     if all(member in (Any, object) or isinstance(member, TypeVar) or is_text(member) for member in members(kind)):
         return convert
 
-    def key(text: str) -> Any:
+    def key(text: str, _: Trial | None) -> Any:
         try:
-            return convert(text)
+            return convert(text, None)
         except ValueError as problem:
             try:
-                return convert(json.loads(text) if text[:1] not in '"[{' else text)
+                return convert(json.loads(text) if text[:1] not in '"[{' else text, None)
             except ValueError:
                 raise problem from None
 
@@ -297,23 +239,23 @@ def _collection_converter(origin: Any, arguments: tuple[Any, ...]) -> Convert | 
     if origin in (list, tuple, set, frozenset, collections.abc.Sequence):
         collect = list if origin is collections.abc.Sequence else origin
         item = converter(arguments[0] if arguments else Any)
-        return lambda value: collect(map(item, _expect(value, list)))
+        return lambda value, trial: collect(map(item, _expect(value, list), itertools.repeat(trial)))
     return None
 
 
-def _fixed_tuple(items: list[Convert], value: Any) -> tuple[Any, ...]:
+def _fixed_tuple(items: list[Convert], value: Any, trial: Trial | None) -> tuple[Any, ...]:
     if len(_expect(value, list)) != len(items):
         raise _mismatch(value, f"{len(items)} items")
-    return tuple(convert(item) for convert, item in zip(items, value, strict=True))
+    return tuple(convert(item, trial) for convert, item in zip(items, value, strict=True))
 
 
 def _scalar_converter(kind: Any) -> Convert:
     if read := _scalars.reader(kind):
-        return lambda value: kind(value) if _is_read(kind, value) else read(_expect(value, str))
+        return lambda value, _: kind(value) if _is_read(kind, value) else read(_expect(value, str))
     if kind is decimal.Decimal:
         return _decimal
     if isinstance(kind, type) and issubclass(kind, enum.Enum):
-        return kind
+        return _enum_converter(kind)
     raise TypeError(f"cannot read JSON as {kind}: use bytes, a dataclass, or a model of pydantic or msgspec")
 
 
@@ -322,7 +264,21 @@ def _is_read(kind: Any, value: Any) -> bool:
     return type(value) is bytes and kind in (bytes, bytearray)
 
 
-def _decimal(value: Any) -> decimal.Decimal:
+def _enum_converter(kind: type[enum.Enum]) -> Convert:
+    """An enum's own error shows the whole value, and a recursive union would ask for one at every level."""
+    has_collections = any(isinstance(member.value, dict | list | tuple) for member in kind)
+
+    def convert(value: Any, _: Trial | None) -> enum.Enum:
+        if isinstance(value, (dict, list)) and not has_collections:
+            raise _mismatch(value, kind)
+        return kind(value)
+
+    return convert
+
+
+def _decimal(value: Any, _: Trial | None) -> decimal.Decimal:
+    if isinstance(value, (dict, list)):
+        raise _mismatch(value, decimal.Decimal)
     try:
         return decimal.Decimal(str(value))
     except decimal.InvalidOperation:

@@ -7,11 +7,13 @@ import collections
 import dataclasses
 import functools
 from collections.abc import Iterable, Set
-from typing import Any, ForwardRef, Literal, TypeVar
+from typing import Any, ForwardRef, Literal, TypeVar, get_args, get_origin
 
-from ._kinds import field_types, parts
+from . import _json
+from ._kinds import field_types, members, parts
 
 _SEQUENCES = (list, tuple, set, frozenset, collections.deque)
+_SCALARS = frozenset({str, int, float, bool, bytes, type(None)})
 
 
 def children(value: Any) -> Iterable[tuple[Any, Any]]:
@@ -20,33 +22,52 @@ def children(value: Any) -> Iterable[tuple[Any, Any]]:
         return value.items()
     if isinstance(value, _SEQUENCES):
         return enumerate(value)
-    return [(name, getattr(value, name, None)) for name in _fields_with(value.__class__, object)]
+    return [(name, getattr(value, name, None)) for name in fields_with(value.__class__, object)]
 
 
 def leaves(value: Any, kind: Any) -> list[Any]:
     """The parts of this type. Fields whose annotations have no place for it are skipped."""
     found, unvisited = [], [value]
+    # A model may lead back to itself through a field that it does not send.
+    entered: set[int] = set()
     for part in unvisited:
         if isinstance(part, kind):
             found.append(part)
+        if type(part) in _SCALARS or id(part) in entered:
+            continue
 
+        entered.add(id(part))
         if isinstance(part, dict):
             unvisited += (*part, *part.values())
         elif isinstance(part, _SEQUENCES):
             unvisited += part
         else:
-            for name in _fields_with(part.__class__, kind):
+            for name in fields_with(part.__class__, kind):
                 unvisited.append(getattr(part, name, None))
     return found
 
 
+def has_mixed_keys(value: Any) -> bool:
+    """Whether a dict in it has keys of several types, which JSON may spell alike."""
+    return any(len(set(map(type, part))) > 1 for part in leaves(value, dict))
+
+
 def path_of(value: Any, leaf: Any) -> str:
     """The start of an error's text, such as "mail: files: 0: ". Empty for the value itself."""
-    unvisited = [("", value)]
-    for path, part in unvisited:
+    unvisited = [value]
+    parents: dict[int, tuple[Any, Any] | None] = {id(value): None}
+    for part in unvisited:
         if part is leaf or (isinstance(part, dict) and any(key is leaf for key in part)):
-            return path
-        unvisited += ((f"{path}{key!s:.100}: ", child) for key, child in children(part))
+            keys = []
+            while step := parents[id(part)]:
+                part, key = step
+                keys.append(key)
+            return _json.path(keys[::-1])
+
+        for key, child in children(part):
+            if id(child) not in parents:
+                parents[id(child)] = part, key
+                unvisited.append(child)
     return ""
 
 
@@ -61,7 +82,7 @@ def forms_of(data: bytes | bytearray, texts: Set[str]) -> list[Literal["utf8", "
 
 
 @functools.lru_cache(maxsize=4096)
-def _fields_with(record: Any, kind: Any) -> tuple[str, ...]:
+def fields_with(record: Any, kind: Any) -> tuple[str, ...]:
     """The attributes of this class that may contain a `kind`."""
     hints = field_types(record)
     names = [*getattr(record, "__struct_fields__", ())]
@@ -76,6 +97,9 @@ def _fields_with(record: Any, kind: Any) -> tuple[str, ...]:
 def _may_be(part: Any, kind: Any) -> bool:
     if kind is object or part in (Any, object, dict, *_SEQUENCES) or isinstance(part, TypeVar | ForwardRef):
         return True
+    if kind is dict and hasattr(get_origin(part), "keys") and get_args(part):
+        # Dicts are searched only for their keys, and most types allow only one kind of key.
+        return len(set(members(get_args(part)[0]))) > 1
     if not isinstance(part, type):
         return False
 

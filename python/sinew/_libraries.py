@@ -19,15 +19,42 @@ _MASK = "**********"
 
 def dumper(value: Any) -> Callable[[], Any] | None:
     if hasattr(value, "model_dump"):
-        return lambda: value.model_dump(mode="json", by_alias=True)
+        return lambda: _dumped(type(value), functools.partial(value.model_dump, mode="json", by_alias=True))
     if hasattr(value, "__struct_fields__"):
         return lambda: sys.modules["msgspec"].to_builtins(value)
 
     # A secret would arrive as asterisks.
     kind: Any = type(value)
     if _is_pydantic(kind) and not hasattr(value, "get_secret_value"):
-        return lambda: _adapter_of_class(kind).dump_python((value,), mode="json", by_alias=True)[0]
+        dump = functools.partial(_adapter_of_class(kind).dump_python, (value,), mode="json", by_alias=True)
+        return lambda: _dumped(kind, dump)[0]
     return None
+
+
+def _dumped(kind: Any, dump: Callable[..., Any]) -> Any:
+    """pydantic reads a `Json` field only as `round_trip` writes it, but that leaves out the computed fields."""
+    return _merged(dump(), dump(round_trip=True)) if _has_json_field(kind) else dump()
+
+
+def _merged(whole: Any, readable: Any) -> Any:
+    if isinstance(whole, dict) and isinstance(readable, dict):
+        return {key: _merged(item, readable[key]) if key in readable else item for key, item in whole.items()}
+    if isinstance(whole, list) and isinstance(readable, list):
+        return list(map(_merged, whole, readable))
+    return readable
+
+
+@functools.lru_cache(maxsize=1024)
+def _has_json_field(kind: Any) -> bool:
+    schema = getattr(kind, "__pydantic_core_schema__", None)
+    return any(isinstance(name := part.get("type"), str) and name == "json" for part in leaves(schema, dict))
+
+
+def as_json(value: Any) -> bytes | None:
+    """The JSON of a record, which still has the keys that its `dumper` would merge."""
+    if hasattr(value, "__struct_fields__"):
+        return bytes(sys.modules["msgspec"].json.encode(value))
+    return bytes(value.__pydantic_serializer__.to_json(value)) if hasattr(value, "__pydantic_serializer__") else None
 
 
 @functools.lru_cache(maxsize=1024)
@@ -39,7 +66,8 @@ def writer(kind: Any) -> Callable[[Any], bytes] | None:
 
     # A model's own `model_dump` decides what is sent.
     model = getattr(sys.modules.get("pydantic.main"), "BaseModel", None)
-    if model is not None and issubclass(kind, model) and kind.model_dump is model.model_dump:
+    is_model = model is not None and issubclass(kind, model) and kind.model_dump is model.model_dump
+    if is_model and not _has_json_field(kind):
         return lambda value: value.__pydantic_serializer__.to_json(value, by_alias=True)
     return None
 
@@ -138,5 +166,5 @@ _adapter_of_class = functools.lru_cache(maxsize=1024)(_adapter)
 def _with_msgspec(read: Callable[[Any], Any], value: Any) -> Any:
     try:
         return read(value)
-    except (sys.modules["msgspec"].DecodeError, RecursionError) as problem:
+    except sys.modules["msgspec"].DecodeError as problem:
         raise ValueError(str(problem)) from None

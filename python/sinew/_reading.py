@@ -10,9 +10,9 @@ from collections.abc import Callable
 from decimal import Decimal
 from typing import Any, get_args, get_origin
 
-from . import _aliases, _libraries, _scalars
+from . import _aliases, _json, _libraries, _scalars
 from ._convert import converter
-from ._kinds import field_types, is_text, members, parts
+from ._kinds import field_types, is_generic, is_text, members, parts, per_type
 from ._leaves import forms_of, leaves, path_of
 from ._marks import Decode, Mark
 
@@ -26,7 +26,7 @@ class _Digits(str):
     """A number with a fraction or an exponent, as it was written."""
 
 
-def reader(kind: Any, load: Callable[..., Any]) -> Decode:
+def reader(kind: Any) -> Decode:
     """The function raises ValueError."""
     convert = converter(kind)
 
@@ -48,14 +48,25 @@ def reader(kind: Any, load: Callable[..., Any]) -> Decode:
         has_form = has_bytes and mark in ("base64", "utf8", "mixed")
 
         if has_decimals and _LONG_NUMBER.search(payload):
-            tree = _replaced([kind], load(payload, _Digits), _as_number)
+            tree = _replaced([kind], _json.load(payload, _Digits), _as_number)
         elif by_library and not has_form and json.detect_encoding(payload) == "utf-8":
             return by_library(payload)
         else:
-            tree = load(payload)
-        return _with_bytes(kind, tree, mark) if has_form else convert(tree)
+            tree = _json.load(payload)
+        return _with_bytes(kind, tree, mark) if has_form else convert(tree, None)
 
-    return read
+    def read_within_limits(payload: bytes, mark: Mark) -> Any:
+        try:
+            return read(payload, mark)
+        except RecursionError:
+            raise _json.unreadable(payload) from None
+        except ValueError:
+            # The libraries have limits of their own, and report them like any other mismatch.
+            if _json.is_too_deep(payload):
+                raise _json.unreadable(payload) from None
+            raise
+
+    return read_within_limits
 
 
 def _only_writes_base64(kind: Any) -> bool:
@@ -78,12 +89,12 @@ def _with_bytes(kind: Any, tree: Any, form: Mark) -> Any:
     """Only the result shows which form a type reads, because a field may have a validator of its own."""
     convert, texts = converter(kind), set(leaves(tree, str))
     if form == "mixed":
-        return _verified(convert(tree), texts, form)
+        return _verified(convert(tree, None), texts, form)
 
     # A validator may refuse the wrong bytes in any way.
     with contextlib.suppress(Exception):
-        return _verified(convert(tree), texts, form)
-    return _verified(convert(_replaced([kind], tree, functools.partial(_as_bytes, form))), texts, form)
+        return _verified(convert(tree, None), texts, form)
+    return _verified(convert(_replaced([kind], tree, functools.partial(_as_bytes, form)), None), texts, form)
 
 
 def _as_bytes(form: Mark, kinds: list[Any], leaf: Any) -> Any:
@@ -120,10 +131,11 @@ def _replaced(kinds: list[Any], tree: Any, change: Callable[[list[Any], Any], An
 
 
 def _choices(kinds: list[Any]) -> list[Any]:
+    """Each once, because the members of a recursive union would multiply at every level."""
     found = []
     for member in (member for kind in kinds for member in members(kind)):
         is_root = getattr(member, "__pydantic_root_model__", False)
-        found += _choices([field_types(member)["root"]]) if is_root else [member]
+        found += [one for one in (_choices([field_types(member)["root"]]) if is_root else [member]) if one not in found]
     return found
 
 
@@ -135,7 +147,7 @@ def _types_at(kinds: list[Any], key: str | int) -> list[Any]:
     found = []
     for kind in kinds:
         items = [item for item in get_args(kind) if item is not ...]
-        if isinstance(kind, type):
+        if isinstance(kind, type) or is_generic(kind):
             found += [fields[key]] if key in (fields := _types_by_key(kind)) else []
         elif items and isinstance(key, str):
             found += items[-1:] * _is_mapping(kind)
@@ -144,12 +156,12 @@ def _types_at(kinds: list[Any], key: str | int) -> list[Any]:
     return found
 
 
-@functools.lru_cache(maxsize=1024)
-def _types_by_key(record: Any) -> dict[Any, Any]:
+@per_type
+def _types_by_key(kind: Any) -> dict[Any, Any]:
     """A named tuple has its fields by index, and a struct may have that too."""
-    hints = field_types(record)
+    record, hints = get_origin(kind) or kind, field_types(kind)
     if names := getattr(record, "__struct_fields__", None):
         kinds = [hints.get(name, Any) for name in names]
         first = int(record.__struct_config__.tag is not None)
         return dict(zip(record.__struct_encode_fields__, kinds, strict=True)) | dict(enumerate(kinds, first))
-    return dict(enumerate(hints.values())) if issubclass(record, tuple) else _aliases.types_by_key(record)
+    return dict(enumerate(hints.values())) if issubclass(record, tuple) else _aliases.types_by_key(kind)

@@ -15,7 +15,7 @@ from typing import Any
 _TIMES = (datetime.datetime, datetime.date, datetime.time)
 _ADDRESSES = (ipaddress.IPv4Address, ipaddress.IPv6Address, ipaddress.IPv4Network, ipaddress.IPv6Network)
 _MADE_FROM_TEXT = (uuid.UUID, pathlib.PurePath, *_ADDRESSES)
-_DURATION = re.compile(r"(-)?P(?=.*\d)(?:(\d+)D)?(?:T(?:(\d+)H)?(?:(\d+)M)?(?:(\d+)(?:\.(\d{1,6}))?S)?)?")
+_DURATION = re.compile(r"(-)?P(?=.*\d)(?:(\d+)Y)?(?:(\d+)D)?(?:T(?:(\d+)H)?(?:(\d+)M)?(?:(\d+)(?:\.(\d{1,6}))?S)?)?")
 
 
 def text_of(value: object) -> str | None:
@@ -57,7 +57,8 @@ def _duration(text: str) -> datetime.timedelta:
         raise ValueError(f"expected a duration such as P1DT30S, not {text[:40]!r}")
 
     sign, *whole, fraction = found.groups("0")
-    days, hours, minutes, seconds = map(int, whole)
+    years, days, hours, minutes, seconds = map(int, whole)
+    days += 365 * years  # as pydantic writes them
     try:
         size = datetime.timedelta(days, seconds, int(fraction.ljust(6, "0")), minutes=minutes, hours=hours)
         return -size if sign == "-" else size

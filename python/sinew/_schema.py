@@ -1,4 +1,4 @@
-"""Describes a type as a JSON Schema of 2020-12. It follows what `_convert` reads and writes."""
+"""Describes a type as a JSON Schema of 2020-12. It follows what `_convert` reads and `_plain` writes."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ import dataclasses
 import datetime
 import decimal
 import enum
+import functools
 import itertools
 import re
 import sys
@@ -15,8 +16,9 @@ import typing
 import uuid
 from typing import Annotated, Any, Literal, NotRequired, Required, TypeAlias, get_args, get_origin
 
-from . import _convert, _libraries, _scalars
-from ._kinds import UNIONS, is_text, members
+from . import _libraries, _scalars
+from ._kinds import UNIONS, hints_of, is_text, members
+from ._plain import all_plain
 
 Schema: TypeAlias = dict[str, Any]
 
@@ -67,21 +69,21 @@ class _Describer:
         if origin in UNIONS:
             return {"anyOf": [self.describe(choice) for choice in arguments]}
         if origin is Literal:
-            return {"enum": [_convert.all_plain(choice) for choice in arguments]}
+            return {"enum": [all_plain(choice) for choice in arguments]}
         if not isinstance(kind, type) and hasattr(kind, "__supertype__"):
             return self.describe(kind.__supertype__)
         if not isinstance(kind, type) and hasattr(kind, "__value__"):
             return self._reference(kind, lambda: self.describe(kind.__value__))
         if dataclasses.is_dataclass(origin) or typing.is_typeddict(origin):
-            return self._reference(origin, lambda: self._record(origin))
-        if isinstance(kind, type) and issubclass(kind, tuple) and hasattr(kind, "_fields"):
+            return self._reference(kind, lambda: self._record(kind))
+        if isinstance(origin, type) and issubclass(origin, tuple) and hasattr(origin, "_fields"):
             return self._reference(kind, lambda: self._named_tuple(kind))
         return self._collection(origin, arguments) or _scalar(kind, self._is_read)
 
     def _reference(self, kind: Any, define: collections.abc.Callable[[], Schema]) -> Schema:
         """A named type is defined once, so that it may contain itself."""
         if kind not in self._names:
-            plain = re.sub(r"\W", "_", kind.__name__, flags=re.ASCII)
+            plain = re.sub(r"\W", "_", _name_of(kind), flags=re.ASCII)
             name = next(name for suffix in _suffixes() if (name := plain + suffix) not in self.definitions)
             self._names[kind] = name
             self.definitions[name] = {}
@@ -90,7 +92,8 @@ class _Describer:
 
     def _fields(self, kind: Any) -> list[tuple[str, Schema, bool]]:
         """Each field's name and schema, and whether it is required."""
-        hints = typing.get_type_hints(kind, localns={kind.__name__: kind}, include_extras=True)
+        hints = hints_of(kind, include_extras=True)
+        kind = get_origin(kind) or kind
         if typing.is_typeddict(kind):
             return [(name, self.describe(hint), name in kind.__required_keys__) for name, hint in hints.items()]
 
@@ -131,7 +134,11 @@ class _Describer:
             else:
                 mode = "validation" if self._is_read else "serialization"
                 adapter = sys.modules["pydantic"].TypeAdapter(tuple[kind])
-                whole = adapter.json_schema(mode=mode, ref_template=template.replace("{name}", "{model}"))
+                whole = adapter.json_schema(
+                    mode=mode,
+                    ref_template=template.replace("{name}", "{model}"),
+                    schema_generator=_pydantic_generator(),
+                )
                 [schema], named = whole["prefixItems"], whole.get("$defs", {})
 
             named = {name + suffix: definition for name, definition in named.items()}
@@ -139,6 +146,28 @@ class _Describer:
                 break
         self.definitions |= named
         return dict(schema)
+
+
+def _name_of(kind: Any) -> str:
+    """`Page[Item]` is Page_Item."""
+    return "_".join(
+        [getattr(kind, "__name__", "Union" if get_args(kind) else str(kind)), *map(_name_of, get_args(kind))]
+    )
+
+
+@functools.cache
+def _pydantic_generator() -> Any:
+    """A `Json` field is sent as a string, which pydantic expects only when it reads."""
+    base: Any = sys.modules["pydantic.json_schema"].GenerateJsonSchema
+
+    class Generator(base):  # type: ignore[misc]
+        def json_schema(self, schema: Any) -> Any:
+            inner = super().json_schema(schema)
+            if self.mode == "validation":
+                return inner
+            return {"type": "string", "contentMediaType": "application/json", "contentSchema": inner}
+
+    return Generator
 
 
 def _suffixes() -> collections.abc.Iterator[str]:
@@ -155,7 +184,7 @@ def _scalar(kind: Any, is_read: bool) -> Schema:
     if issubclass(kind, enum.Flag):
         return {"type": "integer"}
     if issubclass(kind, enum.Enum):
-        return {"enum": [_convert.all_plain(member.value) for member in kind]}
+        return {"enum": [all_plain(member.value) for member in kind]}
     if kind in _FORMATS:
         return {"type": "string", "format": _FORMATS[kind]}
     if kind in (bytes, bytearray):

@@ -2,40 +2,83 @@
 
 from __future__ import annotations
 
+import dataclasses
 import json
 import math
 from collections.abc import Callable
 from typing import Any
 
-from . import _convert, _libraries, _unions
-from ._leaves import children, forms_of, leaves, path_of
+from . import _json, _libraries, _unions
+from ._leaves import children, fields_with, forms_of, has_mixed_keys, leaves, path_of
 from ._marks import Mark
+from ._plain import all_plain, plain
 
 _BINARY = (bytes, bytearray)
 
-# Only a value that contains itself is deeper.
-_MAX_DEPTH = 32
+# `json` and pydantic have no class for these errors.
+_ENDLESS = ("Circular reference detected", "serialization depth exceeded")
 
 
-def plain(value: Any, forms: set[Mark]) -> Any:
-    """What JSON can hold in place of this value. Adds the forms in which it writes bytes to `forms`."""
-    if isinstance(value, _BINARY):
-        forms.add("base64")
-
-    dump = _libraries.dumper(value)
-    if dump is None:
-        _unions.check(value)
-        return _convert.plain(value)
-
-    _refuse_nan(value)
-    tree = dump()
-    _add_forms(value, lambda: tree, forms)
-    return tree
+def write(value: Any) -> tuple[bytes, Mark]:
+    """The JSON, and the mark of the bytes in it. An error names the field that has caused it."""
+    writer = _Writer()
+    try:
+        payload = writer.dump(value)
+    except (TypeError, ValueError, RecursionError) as problem:
+        raise _located(problem, value, writer) from None
+    return payload, writer.mark()
 
 
-def by_library(value: Any, forms: set[Mark]) -> bytes | None:
+class _Writer:
+    def __init__(self) -> None:
+        self._forms: set[Mark] = set()
+        self._unions: _unions.Check | None = None
+
+    def mark(self) -> Mark:
+        return "mixed" if len(self._forms) > 1 else next(iter(self._forms), None)
+
+    def dump(self, value: Any) -> bytes:
+        if payload := _by_library(value, self._forms):
+            return payload
+
+        encoder = _json.encoder(self._plain)
+        try:
+            return _json.dump(value, encoder)
+        except TypeError:
+            # The encoder does not ask `default` about keys.
+            return _json.dump(all_plain(value, self._plain), encoder)
+
+    def is_at_fault(self, value: Any) -> bool:
+        """Whether the value cannot be sent for a reason that does not lie in one of its parts."""
+        if isinstance(value, dict):
+            return _fails(self.dump, dict.fromkeys(value))
+        if isinstance(value, list | tuple | set | frozenset):
+            return False
+        return _fails(self._plain if dataclasses.is_dataclass(value) else self.dump, value)
+
+    def _plain(self, value: Any) -> Any:
+        """What JSON can hold in place of this value."""
+        if isinstance(value, _BINARY):
+            self._forms.add("base64")
+
+        dump = _libraries.dumper(value)
+        if dump is None:
+            if _unions.has_unions(value.__class__):
+                self._unions = self._unions or _unions.Check()
+                self._unions.verify(value)
+            return plain(value)
+
+        tree = dump()
+        _refuse_nan(value)
+        if has_mixed_keys(value) and (payload := _libraries.as_json(value)):
+            _json.refuse_repeated_keys(payload)
+        _add_forms(value, lambda: tree, self._forms)
+        return tree
+
+
+def _by_library(value: Any, forms: set[Mark]) -> bytes | None:
     """The JSON of a model, a struct or a list of them, as its library writes it. `None` for any other value."""
-    records = value if type(value) is list else [value]
+    records = value if type(value) is list and value else [value]
     kind: Any = type(records[0])
     write = _libraries.writer(kind)
     if write is None or any(type(record) is not kind for record in records):
@@ -44,7 +87,10 @@ def by_library(value: Any, forms: set[Mark]) -> bytes | None:
     payload = b"[%b]" % b",".join(map(write, records)) if records is value else write(value)
     if b"null" in payload or b"NaN" in payload or b"Infinity" in payload:
         _refuse_nan(value)
-    _add_forms(value, lambda: json.loads(payload), forms)
+    if fields_with(kind, dict) and has_mixed_keys(value):
+        _json.refuse_repeated_keys(payload)
+    if fields_with(kind, _BINARY):
+        _add_forms(value, lambda: json.loads(payload), forms)
     return payload
 
 
@@ -68,27 +114,64 @@ def _add_forms(value: Any, parsed: Callable[[], Any], forms: set[Mark]) -> None:
         forms.update(form for data in found for form in forms_of(data, texts)[:1])
 
 
-def located(problem: TypeError | ValueError, value: Any, write: Callable[[Any], object]) -> Exception:
-    """The error of a failed `write`, with the field that has caused it."""
-    path = ""
-    for _ in range(_MAX_DEPTH):
-        failed = next(((key, child) for key, child in children(value) if _fails(write, child)), None)
-        if failed is None:
-            break
-        path += f"{failed[0]!s:.100}: "
-        value = failed[1]
-
+def _located(problem: Exception, value: Any, writer: _Writer) -> Exception:
+    """The error of a failed write, with the field that has caused it."""
     text = str(problem)
-    if hasattr(value, "__pydantic_serializer__"):
-        for data in leaves(value, _BINARY):
-            if _fails(lambda data: data.decode(), data):
-                text = f"{path_of(value, data)}pydantic writes bytes as UTF-8, unless you set ser_json_bytes='base64'"
-    return (TypeError if isinstance(problem, TypeError) else ValueError)(path + text)
+    if isinstance(problem, RecursionError) or any(words in text for words in _ENDLESS):
+        return _endless(value, [], {}) or ValueError("the value contains itself, or is nested too deeply")
+
+    keys, part = _fault(value, writer, [], {}) or ([], value)
+    if hasattr(part, "__pydantic_serializer__"):
+        data = next((data for data in leaves(part, _BINARY) if _fails(lambda data: data.decode(), data)), None)
+        if data is not None:
+            text = f"{path_of(part, data)}pydantic writes bytes as UTF-8, unless you set ser_json_bytes='base64'"
+    return (TypeError if isinstance(problem, TypeError) else ValueError)(_json.path(keys) + text)
+
+
+def _endless(value: Any, keys: list[Any], seen: dict[int, tuple[Any, int | None]]) -> ValueError | None:
+    """The error for the first cycle, or the first place that is too deep.
+
+    `seen` has the greatest depth at which a part was found to be fine, or `None` while the search is inside it.
+    """
+    _, depth = seen.get(id(value), (value, -1))
+    if depth is None:
+        return ValueError(f"{_json.path(keys)}the value contains itself")
+    if len(keys) > _json.MAX_DEPTH:
+        return _json.too_deep(keys[:-1])
+    if len(keys) <= depth:
+        return None
+
+    seen[id(value)] = value, None
+    for key, child in children(value):
+        keys.append(key)
+        if error := _endless(child, keys, seen):
+            return error
+        keys.pop()
+    seen[id(value)] = value, len(keys)
+    return None
+
+
+def _fault(value: Any, writer: _Writer, keys: list[Any], seen: dict[int, Any]) -> tuple[list[Any], Any] | None:
+    """The first part that cannot be sent, with the keys that lead to it."""
+    if id(value) in seen or len(keys) > _json.MAX_DEPTH:
+        return None
+    seen[id(value)] = value
+
+    # A library may send what fails outside of its record.
+    if _libraries.dumper(value) and not _fails(writer.dump, value):
+        return None
+
+    for key, child in children(value):
+        keys.append(key)
+        if found := _fault(child, writer, keys, seen):
+            return found
+        keys.pop()
+    return (keys, value) if writer.is_at_fault(value) else None
 
 
 def _fails(write: Callable[[Any], object], value: Any) -> bool:
     try:
         write(value)
-    except (TypeError, ValueError):
+    except (TypeError, ValueError, RecursionError):
         return True
     return False

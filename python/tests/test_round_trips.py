@@ -2,13 +2,16 @@
 
 import enum
 import itertools
+import json
 import math
+import typing
 import uuid
 from dataclasses import dataclass, make_dataclass
 from datetime import date, datetime, timedelta
 from decimal import Decimal
-from typing import Any
+from typing import Any, Generic, TypeVar
 
+import jsonschema
 import msgspec
 import numpy
 import pydantic
@@ -16,6 +19,7 @@ import pytest
 from typing_extensions import TypedDict
 
 from sinew._codec import decoder, encode
+from sinew._schema import of_payload
 
 
 @dataclass
@@ -240,3 +244,103 @@ def test_times_of_numpy_arrive_or_are_refused():
     for time in (times + 1, numpy.datetime64("NaT")):
         with pytest.raises(ValueError, match="at: cannot send"):
             encode({"at": time})
+
+
+@pytest.mark.parametrize("extra", ["ignore", "forbid", "allow"])
+def test_a_computed_field_is_sent_and_its_model_arrives(extra: Any) -> None:
+    class Box(pydantic.BaseModel, extra=extra, alias_generator=str.upper):
+        side: int
+
+        @pydantic.computed_field
+        def area(self) -> int:
+            return self.side**2
+
+    box = Box(SIDE=2)
+    assert round_trip(Any, box) == {"SIDE": 2, "AREA": 4}
+    for kind, field in containers(Box, box):
+        outer = pydantic.create_model("Outer", field=(kind, ...))
+        assert round_trip(kind, field) == field
+        assert round_trip(outer, outer(field=field)).field == field
+
+
+@pytest.mark.parametrize("text", ['"12"', '{"a":[1]}', "null"])
+def test_a_json_field_arrives_as_its_schema_says(text: str) -> None:
+    class Hook(pydantic.BaseModel):
+        body: pydantic.Json[Any]
+
+        @pydantic.computed_field
+        def size(self) -> int:
+            return 1
+
+    hook = Hook(body=text)
+    assert round_trip(Any, hook) == {"body": text, "size": 1}
+    assert of_payload(Hook, is_read=False)["$defs"]["Hook"]["properties"]["body"]["type"] == "string"
+    for kind, field in containers(Hook, hook):
+        outer = pydantic.create_model("Outer", field=(kind, ...))
+        assert round_trip(kind, field) == field
+        assert round_trip(outer, outer(field=field)).field == field
+
+
+@pytest.mark.parametrize("term", [timedelta(365), timedelta(-800, 5, 7), timedelta(999_999_999)])
+def test_a_long_duration_of_pydantic_reaches_a_dataclass(term: timedelta) -> None:
+    model = pydantic.create_model("Plan", field=(timedelta, ...))
+    kind, plan = in_dataclass(timedelta, term)
+    assert round_trip(kind, model(field=term)) == plan
+
+
+@pytest.mark.parametrize(("key", "text"), [(1, "1"), (ID, str(ID))])
+def test_keys_that_are_the_same_in_json_are_refused_in_every_library(key: Any, text: str) -> None:
+    _dataclass, *libraries = records(dict[type(key) | str, int])
+    for writer in (*libraries, *records(Any)):
+        assert round_trip(Any, writer(field={key: 5, "a": 7})) == {"field": {text: 5, "a": 7}}
+        record = writer(field={key: 5, text: 7})
+        for value in (record, [record], {"outer": record}):
+            with pytest.raises((ValueError, TypeError), match="field: .*key"):
+                encode(value)
+
+
+T, U = TypeVar("T"), TypeVar("U")
+
+
+@dataclass
+class Page(Generic[T]):
+    items: list[T]
+    next: "Page[T] | None" = None
+
+
+@dataclass
+class Labelled(Page[list[U]], Generic[U, T]):
+    label: T | None = None
+
+
+@dataclass
+class Addresses(Page[Address]):
+    pass
+
+
+class Envelope(typing.TypedDict, Generic[T]):
+    content: T
+
+
+@pytest.mark.parametrize(
+    ("kind", "value", "misfit"),
+    [
+        (Page[Address], Page([Address("Oslo")], Page([Address("Rome")])), {"items": [], "next": {"items": [1]}}),
+        (Addresses, Addresses([Address("Oslo")]), {"items": [1]}),
+        (Labelled[Colour, date], Labelled([[Colour.RED]], label=date(2026, 3, 1)), {"items": [["2026-03-01"]]}),
+        (Envelope[Address], {"content": Address("Oslo")}, {"content": 1}),
+        (tuple[Page[int], Page[bytes]], (Page([1]), Page([b"\xff"])), [{"items": [1]}, {"items": [1]}]),
+    ],
+)
+def test_a_generic_class_is_read_and_described_with_its_arguments(kind: Any, value: Any, misfit: Any) -> None:
+    assert round_trip(kind, value) == value
+    with pytest.raises(ValueError):
+        round_trip(kind, misfit)
+
+    schema = jsonschema.Draft202012Validator(of_payload(kind, is_read=True))
+    assert schema.is_valid(json.loads(encode(value)[0])) and not schema.is_valid(misfit)
+
+
+def test_a_generic_class_keeps_digits_and_bytes() -> None:
+    assert decoder(Page[Decimal])(b'{"items":[1.000000000000000001]}', None) == Page([Decimal("1.000000000000000001")])
+    assert decoder(Page[bytes])(b'{"items":["SKU12345"]}', "utf8") == Page([b"SKU12345"])
