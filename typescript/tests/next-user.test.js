@@ -6,7 +6,7 @@ import { announce, disconnect, presence, renewToken, retained, serve, start } fr
 import { open, relay, sinew, take, until } from './nodes.js';
 import { node, password, token } from './secured.js';
 
-test('another login ends the announcements and empties the views, and the same login keeps them', async (t) => {
+test('a logout empties the views, and only another login ends the announcements', async (t) => {
   const admin = open(t, node, { user: 'backend', password });
   await announce(admin, 'desk.board');
   await announce(admin, 'desk.hall');
@@ -27,10 +27,11 @@ test('another login ends the announcements and empties the views, and the same l
   const keys = () => views.map((view) => [...view.get().keys()]);
 
   disconnect(page);
+  assert.deepEqual(keys(), [[], []]);
   start(page);
-  await page.ready();
+  await until(() => me.isAnnounced && views.every((view) => view.get().state === 'live') && keys()[0].length === 4);
   assert.deepEqual(keys(), [['desk.board', 'desk.boss', 'desk.hall', 'desk.ring'], ['desk.board']]);
-  await until(() => me.isAnnounced && views.every((view) => view.get().state === 'live'));
+  const changes = views[0].changes();
 
   // This user logs out before the client has learned who it is.
   disconnect(page);
@@ -39,7 +40,6 @@ test('another login ends the announcements and empties the views, and the same l
   const unknown = assert.rejects(announce(page, 'desk.unknown'), { code: 'denied' });
   disconnect(page);
 
-  const changes = views[0].changes();
   current = clerk;
   const early = announce(page, 'desk.early');
   start(page);

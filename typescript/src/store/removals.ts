@@ -7,6 +7,9 @@ import type { Session } from './session.js';
 /** Each further page of keys delays the next comparison by this much, so a large view costs no more than a small one. */
 const PAUSE_PER_PAGE = 5000;
 
+/** No node tells a reader that a new `deny` hides some of its keys. So a client with a login compares this often. */
+const PERMISSION_INTERVAL = 60_000;
+
 /**
  * Finds the entries of a view that the bucket no longer has. A purge or a limit removes keys without storing a
  * deletion, so no reader is told. This compares the view with the bucket's list of keys instead.
@@ -20,6 +23,7 @@ export class Removals {
   #removed: number | undefined;
   #through = 0;
 
+  #comparedAt = 0;
   #notBefore = 0;
 
   /** @param onRemoved - `hasOlderValues` says that the history of one of these keys has been spared. */
@@ -38,10 +42,12 @@ export class Removals {
     if (revision <= this.#through) this.#removed = undefined;
   }
 
-  /** Compares, unless the bucket has lost no message since the last time. */
+  /** Compares, unless the bucket has lost no message since the last time and no permission is due for a check. */
   readonly check = ({ messages, lastSeq }: Info, fetch: RequestOf<'Fetch'>, signal: AbortSignal): void => {
-    if (lastSeq - messages === this.#removed || now() < this.#notBefore) return;
+    const mayBeDenied = this.#session.connection.config.secret && now() - this.#comparedAt >= PERMISSION_INTERVAL;
+    if ((lastSeq - messages === this.#removed && !mayBeDenied) || now() < this.#notBefore) return;
 
+    this.#comparedAt = now();
     this.#removed = lastSeq - messages;
     this.#through = lastSeq;
     this.#notBefore = Infinity;

@@ -1,4 +1,5 @@
 import { nothing, onAbort } from '../core/abort.js';
+import type { Part } from '../core/connection.js';
 import { Resource } from '../core/feed.js';
 import { Cell, type Observable } from '../core/observable.js';
 import type { SinewError } from '../errors.js';
@@ -21,7 +22,10 @@ export interface Snapshot extends ReadonlyMap<string, Entry> {
   readonly error?: SinewError | undefined;
 }
 
-/** A copy of some keys of a bucket that keeps itself current. */
+/**
+ * A copy of some keys of a bucket that keeps itself current. After a logout or a change of the user, the view is emptied,
+ * and is `'loading'` again. A view that ends with the error `'denied'` is emptied too.
+ */
 export class View extends Resource implements Observable<Snapshot> {
   /** Returns the current snapshot, which is the same object until something changes. */
   readonly get: () => Snapshot;
@@ -30,7 +34,18 @@ export class View extends Resource implements Observable<Snapshot> {
   readonly subscribe: (listener: (snapshot: Snapshot) => void) => () => void;
 
   readonly #cell: Cell<Snapshot>;
-  #shown = Entries.empty<Entry>('as added');
+  readonly #parts: Set<Part>;
+  readonly #part: Part = {
+    loggedOut: () => {
+      void this.#reader?.close();
+      this.#reader = undefined;
+      if (this.get().state !== 'loading') this.#show(noEntries(), 'loading');
+    },
+  };
+
+  #shown = noEntries();
+
+  /** Absent if it has read for a former user, and the next one has not begun. */
   #reader: Reader<Entry> | undefined;
   #stopListening = nothing;
 
@@ -41,6 +56,7 @@ export class View extends Resource implements Observable<Snapshot> {
     this.#cell = new Cell<Snapshot>(new MapSnapshot(this.#shown, 'loading'), connection.listenerFailed);
     this.get = this.#cell.get;
     this.subscribe = this.#cell.subscribe;
+    this.#parts = connection.parts.add(this.#part);
 
     this.#follow(session, watch).then(
       () => this.close(),
@@ -61,7 +77,8 @@ export class View extends Resource implements Observable<Snapshot> {
 
   #end(error: SinewError | undefined): void {
     this.#stopListening();
-    this.#show(this.#shown, 'closed', error);
+    this.#parts.delete(this.#part);
+    this.#show(error?.code === 'denied' ? noEntries() : this.#shown, 'closed', error);
   }
 
   #show(entries: Entries<Entry>, state: Snapshot['state'], error?: SinewError): void {
@@ -80,14 +97,14 @@ export class View extends Resource implements Observable<Snapshot> {
 
   /** Returns whether the keys have to be read again. */
   async #copy(session: Session, watch: Watch): Promise<boolean> {
-    let entries = Entries.empty<Entry>('as added');
+    let entries = noEntries();
     let isComplete = false;
     let isStale = false;
     let mustReload = false;
 
     const show = (): void => {
       // One snapshot for each page keeps a burst of changes cheap.
-      if (isComplete && reader.isDrained) this.#show(entries, isStale ? 'stale' : 'live');
+      if (isComplete && reader.isDrained && reader === this.#reader) this.#show(entries, isStale ? 'stale' : 'live');
     };
 
     const current = (): Iterable<Entry> => entries.walk(({ value }) => value);
@@ -112,6 +129,10 @@ export class View extends Resource implements Observable<Snapshot> {
 
       show();
     }
-    return mustReload;
+    return reader !== this.#reader || mustReload;
   }
+}
+
+function noEntries(): Entries<Entry> {
+  return Entries.empty('as added');
 }

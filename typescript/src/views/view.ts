@@ -25,8 +25,8 @@ type State = LiveSnapshot<unknown>['state'];
 
 /**
  * A copy of who is present, or of retained values, that keeps itself current. It keeps its entries while the client is
- * disconnected, and afterwards shows only what has really changed. If the client logs in as another user, the view is
- * emptied, and is `'loading'` again.
+ * disconnected, and afterwards shows only what has really changed. After a logout or a change of the user, the view is
+ * emptied, and is `'loading'` again. A view that ends with the error `'denied'` is emptied too.
  *
  * A view holds at most 100,000 entries and 256 MiB. Beyond that it closes with the error `'overloaded'`.
  */
@@ -186,6 +186,11 @@ export class LiveView<T> extends Resource implements Observable<LiveSnapshot<T>>
     this.#owner.all.delete(this);
     this.#stopExpiry();
     this.#stopListening();
+
+    if (error?.code === 'denied') {
+      this.#table.removeAll();
+      this.#takeDifferences(false);
+    }
     this.#table.clear();
 
     for (const loop of this.#loops) {
@@ -235,20 +240,24 @@ export class LiveView<T> extends Resource implements Observable<LiveSnapshot<T>>
   /** Passes the table's differences on. One snapshot for each frame keeps a burst of changes cheap. */
   #passOn(state: State): void {
     const shown = this.get();
-    const { differences } = this.#table;
     if (shown.state === 'closed') return;
 
     this.#scheduleExpiry();
-    if (state === shown.state && differences.size === 0) return;
+    if (state === shown.state && this.#table.differences.size === 0) return;
 
-    for (const [key, { after }] of differences) {
-      this.#entries = after ? this.#entries.with(key, after.entry) : this.#entries.without(key);
-    }
-    for (const loop of this.#loops) loop.add(differences, state === 'live');
-    differences.clear();
+    this.#takeDifferences(state === 'live');
 
     // This comes last, because a listener may close the view.
     this.#cell.set(new MapSnapshot(this.#entries, state));
+  }
+
+  #takeDifferences(isComplete: boolean): void {
+    const { differences } = this.#table;
+    for (const [key, { after }] of differences) {
+      this.#entries = after ? this.#entries.with(key, after.entry) : this.#entries.without(key);
+    }
+    for (const loop of this.#loops) loop.add(differences, isComplete);
+    differences.clear();
   }
 
   #scheduleExpiry(): void {
@@ -273,12 +282,8 @@ export class Views implements Part {
   readonly byNumber = new Map<number, LiveView<unknown>>();
   #last = 0;
 
-  /** The client's id under the login with which the views were filled. */
-  #login: string | undefined;
-
   constructor(readonly connection: Connection) {
     const { byNumber } = this;
-    this.#login = connection.id;
     useAllMessages(connection.config.codec);
     connection.parts.add(this);
     connection.onControl('ViewEvents', ({ view, events }) => byNumber.get(view)?.received(events));
@@ -295,11 +300,11 @@ export class Views implements Part {
   }
 
   up(): void {
-    const { id } = this.connection;
-    if (id !== this.#login) for (const view of this.all) view.empty();
-    this.#login = id;
-
     for (const view of this.all) view.open();
+  }
+
+  loggedOut(): void {
+    for (const view of this.all) view.empty();
   }
 
   down(): void {
