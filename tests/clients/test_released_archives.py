@@ -25,6 +25,7 @@ from write_archive import (
     start,
     start_member,
     start_sites,
+    start_unconfirmed,
     wait_for,
     wait_for_replicas,
 )
@@ -37,11 +38,21 @@ ARCHIVES["0.1.3"] = ARCHIVES["0.1.2"] | {"mirrors"}
 ARCHIVES["0.1.4"] = ARCHIVES["0.1.3"] | {"schedules"}
 ARCHIVES["0.1.6"] = {"copies", "mirrors"}
 ARCHIVES["0.1.7"] = ARCHIVES["0.1.4"] | {"owners", "long times to live", "retained values in the backup"}
+ARCHIVES["0.2.0"] = ARCHIVES["0.1.7"] | {"format 9", "marks", "rotations", "confirmations", "realms"}
 
 DELETED_KEY = "$kv.config.gone"
-LOG_FORMAT = 8
-NEWEST_FORMAT = 9
+LOG_FORMAT = 9
 NOT_FOUND, DENIED = 4, 6
+NOT_AUTHORIZED = 0x87
+
+# The payload and the headers of each value that the SDK has written.
+MARKED = {
+    "number": ("42", {}),
+    "text": ("42", {"Sinew-Text": "1"}),
+    "bytes": ("42", {"Sinew-Kind": "bytes"}),
+    "nothing": ("null", {"Sinew-Kind": "json"}),
+    "record": ('{"bytes":"NDI="}', {"Sinew-Kind": "base64"}),
+}
 
 
 def archives_with(content):
@@ -63,8 +74,8 @@ def words(node, line, **options):
     return run(node, f"{line} --quiet", **options).stdout.decode().split()
 
 
-def wait_for_format(node, expected=LOG_FORMAT):
-    wait_until(lambda: [status["format"] for status in rows(node, "store", check=False)] == [expected], "the log has switched its format")
+def wait_for_format(node):
+    wait_until(lambda: [status["format"] for status in rows(node, "store", check=False)] == [LOG_FORMAT], "the log has switched its format")
 
 
 def restart(*nodes):
@@ -108,11 +119,47 @@ def check_store(node, has):
 
     if "objects" in has:
         assert run(node, "object get files/model").stdout == OBJECT
+    if "marks" in has:
+        check_marks(node)
     if "schedules" in has:
         [schedule] = rows(node, "queue schedules")
         assert (schedule["name"], schedule["owner"], schedule["paused"]) == ("often", "app" if "owners" in has else None, False)
         ticks = len(payloads(node, "ticks"))
         wait_until(lambda: len(payloads(node, "ticks")) > ticks, "the schedule adds a job")
+
+
+def check_marks(node):
+    for stream in ("marked-messages", "marked-keys", "marked-jobs"):
+        assert [(row["payload"], row.get("headers", {})) for row in rows(node, f"stream export {stream}")] == list(MARKED.values()), stream
+
+    retained = rows(node, f"sub marked.* --last --count={len(MARKED)}")
+    assert {row["topic"].removeprefix("marked."): (row["payload"], row.get("headers", {})) for row in retained} == MARKED
+
+
+def check_rotations(nodes, node, mqtt):
+    """Each valid key and password still publishes under the id of its login's first one."""
+    passwords = (nodes.home / "meter-passwords").read_text().split()
+    for password in passwords:
+        assert mqtt(node, login=("meter", password)).publish("logins/meter", "later") == 0
+    for identity in ("rotating", "rotating.new", "rotated.new"):
+        run(node, f"pub logins.{identity.removesuffix('.new')} later --level=durable", login=identity)
+    assert run(node, "pub logins.rotated later", login="rotated", check=False).returncode == DENIED
+
+    publishers = {}
+    for row in rows(node, "stream export logins"):
+        publishers.setdefault(row["topic"], []).append(row["publisher"])
+    found = {topic: (len(ids), len(set(ids))) for topic, ids in publishers.items()}
+    assert found == {"logins.meter": (3, 1), "logins.rotating": (3, 1), "logins.rotated": (2, 1)}
+
+
+def finish_rotations(nodes, node, mqtt):
+    for name in ("meter", "rotating"):
+        operate(nodes, f"rotate {name} --finish --yes")
+
+    passwords = (nodes.home / "meter-passwords").read_text().split()
+    assert [mqtt(node, login=("meter", password)).reason for password in passwords] == [NOT_AUTHORIZED, 0]
+    assert run(node, "pub logins.rotating x", login="rotating", check=False).returncode == DENIED
+    run(node, "pub logins.rotating x", login="rotating.new")
 
 
 def check_new_writes(node, orders):
@@ -161,6 +208,8 @@ def test_a_realm_starts_with_two_of_its_three_replicas(nodes, has, mqtt):
     assert run(third, "kv put config/mode on", login="narrow", check=False).returncode == DENIED
     assert run(third, "pub orders.new x", login="former", check=False).returncode == DENIED
 
+    if "rotations" in has:
+        check_rotations(nodes, third, mqtt)
     if "sessions" in has:
         devices = [mqtt(third, version, name, clean=False, login=login(nodes), **more) for name, (version, more) in SESSIONS.items()]
         run(third, "pub cmd.a 4")
@@ -173,6 +222,8 @@ def test_a_realm_starts_with_two_of_its_three_replicas(nodes, has, mqtt):
     check_ids(nodes)
     # The command fails if it misses a node, so the node that 0.1.7 has forgotten must still be forgotten.
     operate(nodes, "revoke narrow --yes")
+    if "rotations" in has:
+        finish_rotations(nodes, first, mqtt)
 
     # The replica that was absent is now needed for a majority.
     third.stop()
@@ -191,13 +242,48 @@ def test_a_backup_is_restored(nodes, has, mqtt):
 
     node = start_member(nodes, 0)
     run(node, "store recover --force")
-    wait_for_format(node, NEWEST_FORMAT)
+    wait_for_format(node)
     check_messages(node, expected(nodes, "backup"))
     check_store(node, has)
     check_retained(has, mqtt(node, login=login(nodes)))
 
     restart(node)
     check_new_writes(node, orders=9)
+
+
+@archives_with("confirmations")
+def test_an_access_list_stays_confirmed_or_unconfirmed(nodes, has):
+    newcomer = start_unconfirmed(nodes)
+    assert b"no confirmed access list" in newcomer.sinew("pub", "a", "x", f"--identity={nodes.home}/app.id", check=False).stderr
+    newcomer.stop()
+
+    # No other node runs that could confirm this member's list.
+    member = start_member(nodes, 0)
+    run(member, "sub lamp.hall --last --count=1")
+
+    newcomer.start()
+    wait_until(lambda: newcomer.sinew("sub", "a", "--for=1ms", f"--identity={nodes.home}/app.id", check=False).returncode == 0, "the list is confirmed")
+
+
+@archives_with("realms")
+def test_retained_values_stay_with_the_realm_that_wrote_them(nodes, has, mqtt):
+    # The node was last in `south`, and has that realm's value only in a file `retained.recent-N`.
+    for realm, wanted in (("north", {"site/north": b"cold"}), ("west", {}), ("south", {"site/south": b"warm"})):
+        node = start(nodes, "mover", f"--realm={realm}", listen=("mqtt",))
+        device = mqtt(node)
+        device.subscribe("site/#")
+        assert {message.topic: message.payload for message in device.received()} == wanted, realm
+        device.disconnect()
+        node.stop()
+
+
+@archives_with("format 9")
+def test_a_log_of_format_9_is_replayed_by_its_rules(nodes, has):
+    hub = start(nodes, "hub")
+
+    # The purge has left a deletion for each of the two keys, with the revisions 3 and 4.
+    assert run(hub, "kv get purged/a", check=False).returncode == NOT_FOUND
+    assert rows(hub, "kv put purged/c 3")[0]["revision"] == 5
 
 
 @archives_with("copies")
@@ -207,6 +293,11 @@ def test_copies_between_a_leaf_and_its_hub_go_on_where_they_were(nodes, has):
     for node in (hub, leaf):
         wait_for_format(node)
     assert (payloads(hub, "up"), payloads(leaf, "down"), payloads(leaf, "config")) == (numbers(5), numbers(5), ["10"])
+
+    # Entries from before the switch keep the rules of their format. Only from format 9 on does a new stream always reply.
+    run(hub, "stream create later")
+    replies = [rows(hub, f"stream info {name}")[0]["replies"] for name in ("down", "later")]
+    assert replies == ["always" if "format 9" in has else "if-unanswered", "always"]
 
     run(hub, "stream set up --keep-count=unlimited")
     run(leaf, "stream set down --keep-count=15")

@@ -1,12 +1,14 @@
 """Writes the archive of a release for test_released_archives.py. Run it once, with the binary of that release:
 
-    SINEW_BINARY=/path/to/sinew unshare --net --map-root-user .venv/bin/python write_archive.py data/release-VERSION.tar.xz
+    SINEW_BINARY=/path/to/sinew unshare --net --map-root-user .venv/bin/python write_archive.py data/release-VERSION.tar.xz SDK
 
-The archive is an operator's home directory:
+SDK is the directory `typescript` of the same release, after its `./build`. The archive is an operator's home directory:
 
     node0, node1, node2   a secured realm with three replicas. node0 was stopped first, and lacks the last message
     backup                a backup of that realm, from before its first checkpoint
-    hub, leaf             two open realms with half-done copies. The hub also has a half-filled mirror, and sources
+    unconfirmed           a node of that realm that has never met another, so its access list is not confirmed
+    hub, leaf             two open realms with half-done copies. The hub also has a half-filled mirror, sources and a purged bucket
+    mover                 a node that has retained a value in each of two open realms, and was killed before it saved the second
     expected              the ids of the nodes, and what the release itself has read from the secured realm's streams
 
 Nothing in it may expire, so every period is unlimited or 100 years.
@@ -32,6 +34,25 @@ CENTURY = "36500d"
 OBJECT = bytes(range(256)) * 1200
 SESSIONS = {"v3": (V3, {}), "v5": (V5, {"SessionExpiryInterval": 0xFFFFFFFF})}
 
+# Only an SDK gives a value its mark.
+WRITE_MARKS = """
+import { connect } from 'sinew';
+import { bucket, publishDurable, queue } from 'sinew/store';
+import { WebSocket } from 'ws';
+
+const [servers, user, password] = process.argv.slice(1);
+const client = connect({ WebSocket, servers, user, password });
+const bytes = new TextEncoder().encode('42');
+
+for (const [name, value] of Object.entries({ number: 42, text: '42', bytes, nothing: null, record: { bytes } })) {
+  await publishDurable(client, `marked-messages.${name}`, value);
+  await bucket(client, 'marked-keys').put(name, value);
+  await queue(client, 'marked-jobs').push(value);
+  await client.publishAcked(`marked.${name}`, value, { retain: true });
+}
+await client.close();
+"""
+
 
 def start(nodes: Nodes, name: str, *arguments: str, listen: Iterable[str] = ()) -> Node:
     node = Node(nodes.home / name, listen, (f"--name={name}", *arguments))
@@ -43,6 +64,10 @@ def start_member(nodes: Nodes, number: int, *arguments: str) -> Node:
     """The members remember these ports. Nobody else can take them, because each process of the tests has its own network."""
     mesh = f"--mesh=/ip4/127.0.0.1/tcp/{4500 + number}"
     return start(nodes, f"node{number}", mesh, *arguments, listen=(f"quic://127.0.0.1:{4400 + number}", "mqtt"))
+
+
+def start_unconfirmed(nodes: Nodes, *arguments: str) -> Node:
+    return start(nodes, "unconfirmed", *arguments, listen=("quic://127.0.0.1:4404",))
 
 
 def start_sites(nodes: Nodes) -> tuple[Node, Node]:
@@ -118,6 +143,29 @@ def write_access(nodes: Nodes, node: Node) -> tuple[str, str]:
     return "device", password
 
 
+def write_rotations(nodes: Nodes, node: Node) -> None:
+    """Each login publishes with its first key or password. Then `rotated` has only its new key, and the others have both."""
+    run(node, "stream create logins")
+    for name in ("rotating", "rotated"):
+        operate(nodes, f"grant {name} --everything")
+        run(node, f"pub logins.{name} first --level=durable", login=name)
+        operate(nodes, f"rotate {name}")
+    operate(nodes, "rotate rotated --finish --yes")
+
+    old = json.loads(operate(nodes, "grant meter --everything --secret --plain --json").stdout)["secret"]
+    meter = Client(node, login=("meter", old))
+    meter.publish("logins/meter", "first")
+    meter.disconnect()
+    new = json.loads(operate(nodes, "rotate meter --json").stdout)["secret"]
+    (nodes.home / "meter-passwords").write_text(f"{old}\n{new}\n")
+
+
+def write_marks(node: Node, login: tuple[str, str], sdk: str) -> None:
+    run(node, "stream create marked-messages")
+    program = ["node", "--input-type=module", "--eval", WRITE_MARKS, node.url("http").replace("http", "ws"), *login]
+    subprocess.run(program, cwd=sdk, check=True, timeout=PATIENCE)
+
+
 def write_streams(node: Node) -> None:
     run(node, f"stream create orders --replicas=3 --dedup={CENTURY}")
     wait_for_replicas(node)
@@ -182,20 +230,23 @@ def record(node: Node, name: str) -> None:
     (node.home / f"expected/{name}.json").write_text(json.dumps(exports))
 
 
-def write_realm(nodes: Nodes) -> None:
+def write_realm(nodes: Nodes, sdk: str) -> None:
     operate(nodes, "realm new plant --at=127.0.0.1:4400 --dir=secrets")
-    settings = (f"--set=join_file={nodes.home}/secrets/join", "--set=limits.max_message_bytes=2MiB")
+    settings = (f"--set=join_file={nodes.home}/secrets/join", "--set=limits.max_message_bytes=2MiB", "--listen=http://127.0.0.1:0")
     first, second, third = members = [start_member(nodes, number, *settings) for number in range(3)]
     wait_until(lambda: all(node.metric("sinew_peers") == 2 for node in members), "the mesh is complete")
 
     login = write_access(nodes, second)
     write_retained(first)
     write_streams(first)
+    write_marks(first, login, sdk)
+    write_rotations(nodes, first)
+    operate(nodes, "invite --dir=later")
     write_sessions(third, login)
     forget_a_node(nodes, second, *settings)
 
     wait_for_replicas(first)
-    operate(nodes, "store backup backup --data-dir=node0")
+    run(first, "store backup backup --data-dir=node0")
     record(first, "backup")
     force_checkpoint(members)
 
@@ -204,6 +255,7 @@ def write_realm(nodes: Nodes) -> None:
     record(second, "realm")
     second.stop()
     third.stop()
+    start_unconfirmed(nodes, f"--set=join_file={nodes.home}/later/join").stop()
 
 
 def write_mirrors(hub: Node) -> None:
@@ -214,6 +266,12 @@ def write_mirrors(hub: Node) -> None:
 
     limit_mirrors(hub, "CREATE", 3)
     wait_until(lambda: (len(payloads(hub, "mirror")), len(payloads(hub, "all"))) == (3, 6), "the streams are full")
+
+
+def write_purge(hub: Node) -> None:
+    """The hub makes no checkpoint, so a later release must replay this by the rules of format 9."""
+    for line in ("kv put purged/a 1", "kv put purged/b 2", "stream purge purged"):
+        run(hub, line)
 
 
 def write_sites(nodes: Nodes) -> None:
@@ -231,9 +289,22 @@ def write_sites(nodes: Nodes) -> None:
     wait_for(leaf, "down", numbers(5))
     wait_for(leaf, "config", ["10"])
     write_mirrors(hub)
+    write_purge(hub)
 
     hub.stop()
     leaf.kill()
+
+
+def write_mover(nodes: Nodes) -> None:
+    node = start(nodes, "mover", "--realm=north")
+    run(node, "pub site.north cold --retain --realm=north")
+    node.stop()
+
+    node = start(nodes, "mover", "--realm=south")
+    run(node, "pub site.south warm --retain --level=acked --realm=south")
+    node.kill()
+    files = [path.name for path in node.directory.glob("retained*") if b"warm" in path.read_bytes()]
+    assert files and "retained" not in files, "the node has already saved the value: try again"
 
 
 def pack(nodes: Nodes, archive: str) -> None:
@@ -247,12 +318,13 @@ def pack(nodes: Nodes, archive: str) -> None:
         subprocess.run(["tar", "--create", "--xz", "--sparse", "--numeric-owner", "--file", archive, "-C", copy, *names], check=True)
 
 
-def main(archive: str) -> None:
+def main(archive: str, sdk: str) -> None:
     isolate()
     with tempfile.TemporaryDirectory() as home, Nodes(Path(home)) as nodes:
         (nodes.home / "expected").mkdir()
-        write_realm(nodes)
+        write_realm(nodes, sdk)
         write_sites(nodes)
+        write_mover(nodes)
         pack(nodes, archive)
 
 
