@@ -436,7 +436,7 @@ fn lone_node() -> Service {
     service
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_repair_sends_only_the_bucket_that_differs() {
     let (mut mesh, source, mut mark) = (ring(2), lone_node(), RetainedMark::default());
     let mut publisher = source.client(1);
