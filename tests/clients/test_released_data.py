@@ -32,6 +32,10 @@ def check_store(node):
     schedule = json.loads(run(node, "queue schedules --json").stdout)
     assert (schedule["name"], schedule["owner"], schedule["paused"]) == ("daily", "site-key", False)
 
+    # The release has given them limits of 30 days and a million.
+    dead_letters = json.loads(run(node, "stream info dead-letters --json").stdout)
+    assert (dead_letters["keep_ms"], dead_letters["keep_count"]) == (None, None)
+
 
 def test_a_node_has_its_store_its_retained_value_and_its_session(nodes, mqtt):
     node = nodes.node(listen=(FIRST, "mqtt"))
