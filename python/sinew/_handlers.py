@@ -4,24 +4,31 @@ from __future__ import annotations
 
 import collections.abc as abc
 import contextlib
+import functools
 import inspect
 import json
 import time
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
-from typing import Any, TypeAlias, get_args, get_origin
+from typing import TYPE_CHECKING, Any, TypeAlias, get_args, get_origin
 
 from . import _codec, _marks, _native, _schema, _trace
+from ._executing import await_in
 from ._hooks import Hook, around, is_function
 from ._log import get_logger
 from ._request import Request
-from ._waiting import ASYNCIO, BLOCKING, block
-from .errors import AppError
+from ._waiting import ASYNCIO, BLOCKING, Style, block
+from .errors import AppError, Error, TimedOut
 from .records import Reply
+
+if TYPE_CHECKING:
+    import asyncio
 
 # Not at the first use, which would be an import in a thread that a fork may leave behind.
 log = get_logger()
 
 _RAISED, _BAD_ARGUMENT = 1, 400
+# A send that fails while its call goes on, as for too large an item, is reported this much later.
+_END_SECONDS = 1.0
 _UNTYPED = inspect.Parameter.empty
 _STREAMS = (abc.AsyncIterator, abc.AsyncIterable, abc.AsyncGenerator, abc.Iterator, abc.Iterable, abc.Generator)
 
@@ -41,16 +48,35 @@ def _is_stream(kind: Any) -> bool:
     return (get_origin(kind) or kind) in _STREAMS
 
 
+def _is_async(function: Any) -> bool:
+    return is_function(inspect.iscoroutinefunction, function) or is_function(inspect.isasyncgenfunction, function)
+
+
+def _yields(function: Any) -> bool:
+    return is_function(inspect.isgeneratorfunction, function) or is_function(inspect.isasyncgenfunction, function)
+
+
+@functools.lru_cache(maxsize=1024)
+def _is_pending(result: type) -> bool:
+    return issubclass(result, abc.Awaitable | abc.Generator | abc.AsyncGenerator)
+
+
 class Handler:
-    def __init__(self, name: str, function: Callable[..., Any], hooks: list[Hook]) -> None:
-        self._name, self._function, self._hooks = name, function, hooks
-        yields_async = is_function(inspect.isasyncgenfunction, function)
-        self.is_async = yields_async or is_function(inspect.iscoroutinefunction, function)
+    def __init__(
+        self, name: str, function: Callable[..., Any], hooks: list[Hook], loop: asyncio.AbstractEventLoop | None
+    ) -> None:
+        """`loop` awaits what a plain `def` returns, such as a decorator around an `async def`."""
+        self._name, self._function, self._hooks, self._loop = name, function, hooks, loop
+        self._awaits = is_function(inspect.iscoroutinefunction, function)
+        self.is_async = _is_async(function)
         for hook in hooks:
             hook.check(self.is_async)
-        self._run = (ASYNCIO if self.is_async else BLOCKING).run
-        self._yields = yields_async or is_function(inspect.isgeneratorfunction, function)
-        self.streams = self._yields
+        self._style = ASYNCIO if self.is_async else BLOCKING
+
+        # The annotations are those of the function inside the decorators.
+        inner = inspect.unwrap(function)
+        self._reads_async = self.is_async or _is_async(inner)
+        self.streams = yields = _yields(function) or _yields(inner)
         try:
             signature = inspect.signature(function, eval_str=True)
         except ValueError:  # Some built-in functions have none.
@@ -58,9 +84,9 @@ class Handler:
         # The annotations, by their keys in the procedure's schema.
         self._kinds: dict[str, Any] = {}
         self._arguments = self._readers(signature)
-        returns = _item_kind(signature.return_annotation) if self._yields else signature.return_annotation
+        returns = _item_kind(signature.return_annotation) if yields else signature.return_annotation
         self._encode = _codec.encoder(bytes if returns is _UNTYPED else returns)
-        self._kinds["output_item" if self._yields else "result"] = returns
+        self._kinds["output_item" if yields else "result"] = returns
 
     def schema(self) -> str:
         """The JSON Schemas of what the handler takes and returns. A part that cannot be described is left out."""
@@ -118,7 +144,7 @@ class Handler:
             while (item := block(call.receive())) is not None:
                 yield decode(*item)
 
-        return in_task if self.is_async else in_thread
+        return in_task if self._reads_async else in_thread
 
     async def execute(self, call: _native.Call) -> None:
         try:
@@ -138,12 +164,25 @@ class Handler:
 
     async def _answer(self, call: _native.Call) -> _Answer:
         result = self._function(*[read(call) for read in self._arguments])
-        if self._yields:
-            await self._send_all(call, result)
-            return b"", None
-
-        if self.is_async:
+        if self._awaits:
             result = await result
+        if not _is_pending(result.__class__):
+            return self._encoded(result)
+
+        if self.is_async or isinstance(result, abc.Generator):
+            return await self._complete(call, result, self._style)
+        return await_in(self._loop, call, self._complete(call, result, ASYNCIO))
+
+    async def _complete(self, call: _native.Call, result: Any, style: Style) -> _Answer:
+        while isinstance(result, abc.Awaitable):
+            result = await result
+        if not isinstance(result, abc.Generator | abc.AsyncGenerator):
+            return self._encoded(result)
+
+        await self._send_all(call, result, style)
+        return b"", None
+
+    def _encoded(self, result: Any) -> _Answer:
         return (*result._encoded(), result.headers) if type(result) is Reply else self._encode(result)
 
     async def _answer_wrapped(self, call: _native.Call) -> _Answer:
@@ -166,22 +205,34 @@ class Handler:
         reference, text = call.failure_reference() or (None, f"{type(error).__name__}: {error}")
 
         # After the end of a call, its streams fail as a matter of course.
-        if not (self.streams and call.has_ended()):
+        if not ((self.streams or call.wants_items()) and call.has_ended()):
             under = f" (reference {reference})" if reference else ""
             log.error("the handler of %s raised an exception%s", self._name, under, exc_info=error)
         call.fail(_RAISED, text.encode(errors="replace"))
 
-    async def _send_all(self, call: _native.Call, items: Any) -> None:
+    async def _send_all(self, call: _native.Call, items: Any, style: Style) -> None:
         if not call.wants_items():
             raise AppError(_BAD_ARGUMENT, f"{self._name} answers with a stream: call it with call_stream")
-        if self.is_async:
+        if isinstance(items, abc.AsyncGenerator):
             async with contextlib.aclosing(items):
                 async for item in items:
-                    await self._run(call.send(*self._encode(item)))
+                    await _send(call, self._encode(item), style)
         else:
             with contextlib.closing(items):
                 for item in items:
-                    await self._run(call.send(*self._encode(item)))
+                    await _send(call, self._encode(item), style)
+
+
+async def _send(call: _native.Call, item: tuple[bytes, _marks.Mark], style: Style) -> None:
+    try:
+        await style.run(call.send(*item))
+    except Error:
+        # The stream ends a moment before its call does. Until then, this would look like a failure of the handler.
+        ended = call.ended()
+        ended.limit(_END_SECONDS)
+        with contextlib.suppress(TimedOut):
+            await style.run(ended)
+        raise
 
 
 def _checked(kind: Any) -> _marks.Decode:

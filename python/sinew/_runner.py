@@ -9,9 +9,9 @@ from typing import Any
 
 from . import _codec, _marks, _native, _pulse, _rows, _signals, _trace
 from ._attempt import Attempt
+from ._executing import Threads, until_ended
 from ._hooks import Hook, around, is_function
 from ._log import log
-from ._services import Threads, until_ended
 from ._session import Session
 from ._waiting import ASYNCIO, Closing, in_turns, start_task
 from .errors import ConnectError, Denied, Error, GiveUp, Retry
@@ -197,7 +197,11 @@ class Runner(Closing):
             _trace.outside().run(start_task, self._read())
         else:
             limit = (options.get("concurrency") or 1) + (_MAX_OVERDUE_THREADS if options.get("time_limit") else 0)
-            Threads(self._name, in_turns(self._attempts), self._handler.execute, limit).add()
+            try:
+                Threads(self._name, in_turns(self._attempts), self._handler.execute, limit).add()
+            except BaseException:
+                self._abandon()
+                raise
         return self
 
     async def _run(self, consumer: _native.Consumer, options: RunOptions) -> None:

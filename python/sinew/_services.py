@@ -1,21 +1,21 @@
-"""Services of this client, and the tasks and threads that execute their calls."""
+"""The services and procedures of this client."""
 
 from __future__ import annotations
 
 import contextvars
 import itertools
-import threading
 import types
-from collections.abc import Awaitable, Callable, Coroutine, Generator, Mapping
+from collections.abc import Callable, Coroutine, Generator, Mapping
 from typing import TYPE_CHECKING, Any, Literal
 
 from . import _native, _pulse, _trace
+from ._executing import Threads, until_ended
 from ._feeds import TURN
 from ._lazy import Module
 from ._log import log
-from ._session import Session
+from ._session import Session, sessions
 from ._termination import Termination
-from ._waiting import ASYNCIO, Closing, finish, side_by_side, start_now, start_task, when_ready
+from ._waiting import ASYNCIO, Closing, side_by_side, start_now, start_task
 from .errors import ConnectError, Denied, Error, InvalidArgument
 
 if TYPE_CHECKING:
@@ -104,7 +104,8 @@ class Serving(Announcement):
     def __init__(
         self, session: Session, name: str, function: Callable[..., Any], options: _options.ServeOptions
     ) -> None:
-        self._handler = _handlers.Handler(name, function, session.handler_hooks)
+        loop = asyncio._get_running_loop() if session.style is ASYNCIO else None
+        self._handler = _handlers.Handler(name, function, session.handler_hooks, loop)
         if self._handler.is_async and session.style is not ASYNCIO:
             raise TypeError(f"the handler of {name} is `async def`, which needs the client of sinew.connect")
 
@@ -119,14 +120,14 @@ class Serving(Announcement):
         self._replace_earlier()
 
     def _replace_earlier(self) -> None:
-        """A function that was defined again, as in a notebook, takes the place of its earlier self."""
-        for other in list(self._session.offers):
+        """A function that was defined again, as in a notebook, takes the place of its earlier self in any client."""
+        for other in [offer for session in list(sessions) for offer in list(session.offers)]:
             if not isinstance(other, Serving) or other.name != self.name or other._code is self._code:
                 continue
 
             if self._defined_as() is not None and other._defined_as() == self._defined_as():
                 other._abandon()
-            else:
+            elif other._session is self._session:
                 log.warning("this client already serves %s with another function: both will get calls", self.name)
 
     def _defined_as(self) -> tuple[object, str] | None:
@@ -146,10 +147,10 @@ class Serving(Announcement):
     async def _open(self) -> Serving:
         try:
             self._lease = await self._session.run(self._announcing)
+            self._execute_calls()
         except BaseException:
             self._abandon()
             raise
-        self._execute_calls()
         return self
 
     def _open_soon(self) -> None:
@@ -166,14 +167,20 @@ class Serving(Announcement):
         if announced.cancelled() or self not in self._session.offers:
             self._abandon()
         elif error:
-            log.error("cannot serve %s: %s", self.name, error)
-            self._session.refusal = self._session.refusal or error
-            for wake in self._session.on_refusal:
-                wake()
-            self._abandon()
+            self._refuse(error)
         else:
             self._lease = announced.result()
-            self._execute_calls()
+            try:
+                self._execute_calls()
+            except (OSError, RuntimeError) as shortage:
+                self._refuse(shortage)
+
+    def _refuse(self, error: BaseException) -> None:
+        log.error("cannot serve %s: %s", self.name, error)
+        self._session.refusal = self._session.refusal or error
+        for wake in self._session.on_refusal:
+            wake()
+        self._abandon()
 
     def _execute_calls(self) -> None:
         if self._handler.is_async:
@@ -213,17 +220,6 @@ class Serving(Announcement):
         await until_ended(call, self._handler.execute(call))
 
 
-async def until_ended(call: _native.Call | _native.Attempt, work: Awaitable[None]) -> None:
-    """Cancels the current task if the caller gives up or the deadline passes."""
-    task = asyncio.current_task()
-    assert task is not None
-    stop_watching = when_ready(call.ended(), task.cancel)
-    try:
-        await work
-    finally:
-        stop_watching()
-
-
 @types.coroutine
 def _resume(steps: Coroutine[Any, Any, None], awaited: Any, context: contextvars.Context) -> Generator[Any, Any, None]:
     """Awaits a coroutine that has already run up to its first wait."""
@@ -237,40 +233,3 @@ def _resume(steps: Coroutine[Any, Any, None], awaited: Any, context: contextvars
                 awaited = context.run(steps.send, None)
     except StopIteration:
         return
-
-
-class Threads:
-    """Threads that each wait for a call with `read`, and execute it. They are added as needed, up to a limit.
-
-    Not a ThreadPoolExecutor, whose threads would keep the process from exiting.
-    """
-
-    def __init__(
-        self, name: str, read: Callable[[], Any], execute: Callable[[Any], Coroutine[Any, Any, None]], limit: int
-    ) -> None:
-        self._name = name
-        self._read = read
-        self._execute = execute
-        self._counting = threading.Lock()
-        self._spare, self._idle = limit, 0
-
-    def add(self) -> None:
-        """Starts a thread unless one is idle."""
-        with self._counting:
-            if self._idle or not self._spare:
-                return
-            self._spare -= 1
-            self._idle += 1
-        threading.Thread(target=self._work, name=f"sinew {self._name}", daemon=True).start()
-
-    def _work(self) -> None:
-        while (call := self._read()) is not None:
-            with self._counting:
-                self._idle -= 1
-            try:
-                self.add()
-                contextvars.Context().run(finish, self._execute(call))
-            except BaseException:
-                log.exception("the handler of %s was interrupted", self._name)
-            with self._counting:
-                self._idle += 1

@@ -97,8 +97,9 @@ def prepare() -> None:
         if _log is not None:
             return
         lines = _native.log_lines(f"warn,sinew={level},{_QUIET}")
-        _log = lines, threading.Thread(target=_forward_all, args=(lines,), name="sinew-log", daemon=True)
-        _log[1].start()
+        thread = threading.Thread(target=_forward_all, args=(lines,), name="sinew-log", daemon=True)
+        thread.start()
+        _log = lines, thread
     # The children of multiprocessing end without `atexit`.
     if is_multiprocessing_child():
         sys.modules["multiprocessing.util"].Finalize(None, _at_exit, exitpriority=0)
