@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import array
 import collections
 import itertools
 import json
@@ -111,7 +110,7 @@ def _steps(payload: bytes) -> Sequence[int]:
     if b"\\" in payload:
         payload = payload.replace(b"\\\\", b"").replace(b'\\"', b"")
     structure = payload.translate(_STEPS, _NO_STRUCTURE).replace(b'""', b"")
-    return array.array("b", b"".join(structure.split(b'"')[::2]))
+    return memoryview(b"".join(structure.split(b'"')[::2])).cast("b")
 
 
 def _first_excess(payload: bytes) -> PastLimit | None:
