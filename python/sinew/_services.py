@@ -9,7 +9,6 @@ from collections.abc import Callable, Coroutine, Generator, Mapping
 from typing import TYPE_CHECKING, Any, Literal
 
 from . import _native, _pulse, _trace
-from ._executing import Threads, until_ended
 from ._feeds import TURN
 from ._lazy import Module
 from ._log import log
@@ -22,11 +21,12 @@ if TYPE_CHECKING:
     import asyncio
     import inspect
 
-    from . import _handlers
+    from . import _executing, _handlers
     from . import options as _options
 else:
     asyncio = Module("asyncio")
     inspect = Module("inspect")
+    _executing = Module("._executing")
     _handlers = Module("._handlers")
     _options = Module(".options")
 
@@ -186,7 +186,7 @@ class Serving(Announcement):
         if self._handler.is_async:
             _trace.outside().run(start_task, self._read())
         else:
-            Threads(self.name, side_by_side(self._calls), self._handler.execute, self._max_threads).add()
+            _executing.Threads(self.name, side_by_side(self._calls), self._handler.execute, self._max_threads).add()
 
     def _abandon(self) -> None:
         super()._abandon()
@@ -214,10 +214,10 @@ class Serving(Announcement):
         while other := calls.take():
             start_task(self._execute_in_task(other))
         start_task(self._read())
-        await until_ended(call, _resume(steps, awaited, context))
+        await _executing.until_ended(call, _resume(steps, awaited, context))
 
     async def _execute_in_task(self, call: _native.Call) -> None:
-        await until_ended(call, self._handler.execute(call))
+        await _executing.until_ended(call, self._handler.execute(call))
 
 
 @types.coroutine
