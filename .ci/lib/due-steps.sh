@@ -15,11 +15,11 @@ declare -A covers=(
     :(glob)crates/messaging/*/src/** crates/base/wire/src crates/base/core/src'
   ['dashboard in a browser']='tests/browser examples/wall typescript/src typescript/compile.js typescript/short-names.js crates/monitoring crates/node/src/live
     crates/node/src/snapshots.rs'
-  ['console in a browser']='tests/browser crates/monitoring/console/web crates/adapters/protocols/src/http crates/adapters/protocols/src/survey'
+  ['console in a browser']='tests/browser crates/monitoring/console/web crates/adapters/protocols/src/http crates/gateway/survey/src'
   ['login in a browser']='tests/browser examples/login typescript/src typescript/compile.js typescript/short-names.js crates/gateway/admission/src crates/gateway/peers/src/access'
   ['TypeScript in a browser']='tests/browser typescript/src typescript/compile.js typescript/short-names.js typescript/package.json crates/gateway/peers/src/accept
     crates/adapters/protocols/src/http'
-  ['OpenAPI description']='.ci/http crates/adapters/protocols/src/http crates/adapters/protocols/src/survey'
+  ['OpenAPI description']='.ci/http crates/adapters/protocols/src/http crates/gateway/survey/src'
   ['alerts fire and clear']='docs/operating/prometheus crates/monitoring/observe/src crates/node/src/metrics.rs crates/node/src/health'
   ['exits of Python programs']='.ci/wheel python/sinew python/src python/tests/test_process.py'
   ['soak']='benches/soak benches/soak.rs benches/suite crates/messaging/pubsub/src crates/messaging/services/src crates/mesh/join/src crates/gateway/admission/src crates/gateway/peers/src'

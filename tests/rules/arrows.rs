@@ -17,6 +17,7 @@ const LAYERS: &[&[&str]] = &[
     &["sinew-join", "sinew-pubsub", "sinew-services", "sinew-client", "sinew-import"],
     &["sinew-replica", "sinew-admission", "sinew-ledger"],
     &["sinew-peers", "sinew-jetstream"],
+    &["sinew-survey"],
     &["sinew-protocols", "sinew-leaves"],
     &["sinew-node"],
     &["sinew", "sinew-examples", "sinew-tests", "sinew-benches"],

@@ -1,9 +1,8 @@
 use std::io;
 use std::net::SocketAddr;
 
-use sinew_link::BindError;
+use sinew_link::{BindError, ListenAddress};
 use sinew_overlay::OverlayError;
-use sinew_protocols::ListenAddress;
 
 use crate::{Invalid, StorageError};
 

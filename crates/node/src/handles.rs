@@ -4,10 +4,9 @@ use std::time::Instant;
 
 use sinew_core::Budget;
 use sinew_leaves::Leaves;
-use sinew_link::Address;
+use sinew_link::{Address, ListenAddress};
 use sinew_observe::{Health, Metrics, Queues, UsageMeter, Viewers};
 use sinew_peers::{AccessStatus, Gateway};
-use sinew_protocols::ListenAddress;
 use sinew_pubsub::PubSub;
 use sinew_replica::Log;
 use sinew_replica::serve::Streams;

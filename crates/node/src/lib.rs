@@ -98,8 +98,7 @@ pub use node::closing::{Closed, Drained};
 pub use optimisation::IS_UNOPTIMISED;
 #[doc(hidden)]
 pub use retained::RetainedBackup;
-pub use sinew_link::{Address, DEFAULT_PORT};
+pub use sinew_link::{Address, DEFAULT_PORT, HTTP_PORT, ListenAddress, ListenAddressError};
 pub use sinew_observe::{TrustLoopback, count_lost_log_line};
-pub use sinew_protocols::{HTTP_PORT, ListenAddress, ListenAddressError};
 pub use sinew_replica::Offer;
 pub use sinew_wire::{PROTOCOL_VERSION, PeerId};

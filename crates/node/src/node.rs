@@ -7,10 +7,10 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use sinew_client::{Client, ConnectError};
-use sinew_link::Address;
+use sinew_link::{Address, ListenAddress};
 use sinew_observe::{Admin, AdminConfig, Check, Jam, Scope};
 use sinew_peers::{AccessService, PeerInfo};
-use sinew_protocols::{ListenAddress, Server};
+use sinew_protocols::Server;
 use sinew_wire::PeerId;
 use tokio::net::TcpListener;
 use tokio_util::sync::{CancellationToken, DropGuard};

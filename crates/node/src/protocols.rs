@@ -4,13 +4,13 @@ use std::io;
 use std::sync::Arc;
 
 use sinew_core::Budget;
-use sinew_link::{Identity, ServerTls, WebAcceptor};
+use sinew_link::{Identity, ListenAddress, ServerTls, WebAcceptor};
 use sinew_observe::{Readings, Route};
 use sinew_peers::{Gateway, WebEntrance};
 use sinew_protocols::{
-    CertificateField, Console, ListenAddress, Listener, MqttConfig, OfflineLimits, Server, ServerConfig,
-    SessionFileError, Survey, TlsConfig,
+    CertificateField, Console, Listener, MqttConfig, OfflineLimits, Server, ServerConfig, SessionFileError, TlsConfig,
 };
+use sinew_survey::Survey;
 use tracing::warn;
 
 use crate::handles::Handles;

@@ -3,15 +3,13 @@
 //! Sinew and MQTT allow any bytes in a header. A line break that reached a NATS client would let the publisher write
 //! protocol lines, so everything is checked on the way out.
 
-use std::borrow::Cow;
 use std::fmt::Write;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use bytes::{Bytes, BytesMut};
-use sinew_core::session::{CORRELATION_ID, GAP, MISSED, MQTT_FIELDS, REPLY_TO, STATUS, UNCOUNTED};
+use sinew_core::session::{GAP, MISSED, REPLY_TO, STATUS, UNCOUNTED};
+use sinew_core::{header_text, one_line};
 use sinew_topic::validate_topic;
-use sinew_wire::{Headers, Mark, encode_header};
+use sinew_wire::{Headers, encode_header};
 
 /// The header that names the subject of a request without responders.
 pub const SUBJECT: &str = "Nats-Subject";
@@ -156,30 +154,6 @@ pub(crate) fn make_ascii(block: &mut BytesMut) {
             false => write!(block, "%{byte:02X}").expect("the buffer grows"),
         }
     }
-}
-
-/// A header's value for a protocol of text lines, such as NATS or HTTP. Returns `None` for a header that is left out.
-pub fn header_text<'a>(key: &str, value: &'a [u8]) -> Option<Cow<'a, str>> {
-    let is_internal = MQTT_FIELDS.contains(&key) || key == Mark::HEADER;
-    if is_internal || !key.bytes().all(|byte| byte.is_ascii_graphic() && byte != b':') {
-        return None;
-    }
-    let text = one_line(value);
-    let is_binary_id = matches!(text, Cow::Owned(_)) && key.eq_ignore_ascii_case(CORRELATION_ID);
-    Some(if is_binary_id { STANDARD.encode(value).into() } else { text })
-}
-
-/// Replaces control characters with spaces. Also repairs UTF-8, because async-nats disconnects on anything else.
-fn one_line(value: &[u8]) -> Cow<'_, str> {
-    // Without an early exit, the compiler checks many bytes at once.
-    let is_printable = value.iter().fold(true, |all, byte| all & matches!(byte, b' '..=b'~'));
-    if is_printable && let Ok(text) = std::str::from_utf8(value) {
-        return text.into();
-    }
-
-    let text = String::from_utf8_lossy(value);
-    let is_unsafe = |character: char| character.is_control() && character != '\t';
-    if text.contains(is_unsafe) { text.replace(is_unsafe, " ").into() } else { text }
 }
 
 /// Three digits and an optional description. Clients fail on other status lines.

@@ -24,6 +24,6 @@ pub use error::{Violation, write_goodbye};
 #[doc(hidden)]
 pub use fuzzing::fuzz;
 pub use handshake::{API_LEVEL, Connect, Info, VERSION};
-pub use headers::{SUBJECT, header_block, header_text, read_header_block};
+pub use headers::{SUBJECT, header_block, read_header_block};
 pub use subjects::{as_jetstream_key, escape as escape_subject, is_too_long, to_nats as subject_of};
 pub use traffic::{Traffic, TrafficMeter};

@@ -8,7 +8,6 @@ use sinew_core::session::{Codec, Item};
 use sinew_wire::{Refusal, encode_header};
 
 use crate::fuzzing::{Loopback, fuzz};
-use crate::headers::header_text;
 
 #[allow(clippy::disallowed_methods, reason = "an Instant has no other constructor")]
 fn start() -> Instant {
@@ -153,13 +152,6 @@ fn a_second_info_waits_for_the_first_pong() {
     assert_eq!(send(&mut client, "PING\r\n"), "PONG\r\n");
     assert!(tick(&mut client, later).0.contains(r#""connect_urls":["b:4222"]"#));
     assert_eq!(tick(&mut client, later).0, "");
-}
-
-#[test]
-fn header_values_become_one_line_of_text() {
-    assert_eq!(header_text("k", b"a\r\nb").as_deref(), Some("a  b"));
-    assert_eq!(header_text("correlation-id", b"\xff\0").as_deref(), Some("/wA="));
-    assert_eq!(["a b", "a:b", "ü", "mqtt-qos"].map(|key| header_text(key, b"1")), [None, None, None, None]);
 }
 
 fn protocol_text() -> impl Strategy<Value = Vec<u8>> {

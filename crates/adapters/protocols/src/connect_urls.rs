@@ -6,10 +6,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use sinew_link::{ListenAddress, Protocol};
 use sinew_peers::Mesh;
 use tokio::sync::watch;
 
-use crate::address::{ListenAddress, Protocol, SCHEMES};
 use crate::connection::Remote;
 use crate::context::Context;
 
@@ -83,14 +83,14 @@ impl ConnectUrls {
 
 /// The schemes that carry NATS. They are also the keys in the membership record.
 fn schemes() -> impl Iterator<Item = &'static str> {
-    SCHEMES.iter().filter(|scheme| scheme.protocol != Protocol::Mqtt).map(|scheme| scheme.name)
+    ListenAddress::schemes().filter(|(_, protocol)| *protocol != Protocol::Mqtt).map(|(name, _)| name)
 }
 
 /// The addresses that a client can reach with its current transport.
 pub(crate) fn usable_by(remote: &Remote, all: &[ListenAddress]) -> Vec<String> {
     let protocol = if remote.websocket { Protocol::Http } else { Protocol::Nats };
     all.iter()
-        .filter(|address| address.scheme.protocol == protocol && address.is_tls() == remote.tls)
+        .filter(|address| address.protocol() == protocol && address.is_tls() == remote.tls)
         .filter(|address| !address.is_local() || remote.address.ip().is_loopback())
         .take(MAX_URLS)
         .map(ListenAddress::authority)

@@ -11,7 +11,6 @@
 
 #![warn(missing_docs)]
 
-mod address;
 mod certificate;
 mod connect_urls;
 mod connection;
@@ -28,12 +27,9 @@ mod server;
 mod session;
 mod shared_payload;
 mod shares;
-mod shown;
 mod start;
 mod stranded;
-mod survey;
 
-pub use address::{HTTP_PORT, ListenAddress, ListenAddressError};
 pub use certificate::CertificateField;
 pub use http::Console;
 pub use http::origin::check_origin_entry;
@@ -43,4 +39,3 @@ pub use mqtt::SessionFileError;
 pub use server::{Server, ServerConfig};
 pub use sinew_mqtt::{MqttConfig, OfflineLimits};
 pub use start::parse_start;
-pub use survey::Survey;

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use sinew_link::{ByteStream, Proxies, ServerTls, listen_tcp, read_proxy_header};
+use sinew_link::{ByteStream, ListenAddress, Proxies, ServerTls, listen_tcp, read_proxy_header};
 use sinew_observe::Beats;
 use sinew_peers::{HandshakeLimiter, Queued};
 use sinew_wire::Limit;
@@ -14,7 +14,6 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
-use crate::address::ListenAddress;
 use crate::certificate::{self, CertificateField, Names};
 use crate::connection::{Connection, Remote};
 use crate::context::Context;
@@ -81,16 +80,16 @@ pub(crate) struct Accepted {
 impl Listener {
     /// Binds `address`, which is one of the node's `all`. A scheme with TLS needs `tls`.
     pub async fn bind(address: &ListenAddress, all: &[ListenAddress], tls: Option<&TlsConfig>) -> io::Result<Self> {
-        let tls = tls.map(|tls| tls.for_port(address.port));
+        let tls = tls.map(|tls| tls.for_port(address.port()));
         let tls = address.is_tls().then(|| tls.ok_or_else(|| io::Error::other("there is no certificate")));
         let neighbours =
-            || all.iter().filter(|other| address.port != 0 && other.port == address.port && *other != address);
-        let shares_port = neighbours().any(|other| other.interface == address.interface);
+            || all.iter().filter(|other| address.port() != 0 && other.port() == address.port() && *other != address);
+        let shares_port = neighbours().any(|other| other.interface() == address.interface());
         // Beside a wildcard on some interface, the kernel gives the port only to a socket on another one.
-        let needs_loopback = address.is_local() && neighbours().any(|other| other.interface.is_some());
-        let interface = address.interface.as_deref().or_else(|| needs_loopback.then_some("lo"));
+        let needs_loopback = address.is_local() && neighbours().any(|other| other.interface().is_some());
+        let interface = address.interface().or_else(|| needs_loopback.then_some("lo"));
 
-        let socket = listen_tcp(&address.host, address.port, shares_port, interface).await?;
+        let socket = listen_tcp(address.host(), address.port(), shares_port, interface).await?;
         Ok(Self {
             address: address.with_port(socket.local_addr()?.port()),
             socket,
@@ -160,7 +159,7 @@ impl Listener {
         context: &Context,
     ) -> Option<Accepted> {
         let address = SocketAddr::new(from.ip().to_canonical(), from.port());
-        let is_proxied = self.proxies.includes(address.ip(), self.address.port);
+        let is_proxied = self.proxies.includes(address.ip(), self.address.port());
         // A load balancer speaks for many clients, so it is not held to the share of one address.
         let Some(pending) = limiter.enqueue((!is_proxied).then_some(address.ip())) else {
             context.metrics.limit_refused(Limit::PendingHandshakes).inc();

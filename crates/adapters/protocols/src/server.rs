@@ -4,12 +4,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use sinew_link::{ListenAddress, Protocol};
 use sinew_mqtt::MqttConfig;
 use sinew_observe::{Pulse, Readings, Route};
 use sinew_peers::Gateway;
 use tokio::task::JoinHandle;
 
-use crate::address::{ListenAddress, Protocol};
 use crate::context::Context;
 use crate::http::{Console, HttpServer};
 use crate::listener::{Accepted, Listener};
@@ -69,7 +69,7 @@ impl Server {
 
     /// Accepts the clients of a listener. Returns the accept task and its heartbeat, for health checks.
     pub fn serve(&self, listener: Listener, console: Arc<Console>) -> (JoinHandle<()>, Pulse) {
-        let (server, protocol, pulse) = (self.clone(), listener.address().scheme.protocol, Pulse::new());
+        let (server, protocol, pulse) = (self.clone(), listener.address().protocol(), Pulse::new());
         if protocol == Protocol::Mqtt {
             self.mqtt.join_realm();
         }

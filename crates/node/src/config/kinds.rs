@@ -6,9 +6,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use sinew_link::{Address, AddressError, Proxies};
+use sinew_link::{Address, AddressError, ListenAddress, Proxies};
 use sinew_observe::TrustLoopback;
-use sinew_protocols::{CertificateField, ListenAddress, check_origin_entry};
+use sinew_protocols::{CertificateField, check_origin_entry};
 use sinew_replica::Offer;
 
 use self::Parser::{List, Single};

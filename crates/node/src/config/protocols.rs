@@ -1,7 +1,6 @@
 //! The rules for the listeners of NATS, MQTT and HTTP.
 
-use sinew_link::Proxies;
-use sinew_protocols::ListenAddress;
+use sinew_link::{ListenAddress, Proxies};
 use sinew_wire::MAX_PAYLOAD;
 
 use super::values::split;

@@ -16,9 +16,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use serde_json::Value;
-use sinew_link::Address;
+use sinew_link::{Address, ListenAddress};
 use sinew_observe::TrustLoopback;
-use sinew_protocols::ListenAddress;
 use sinew_replica::Offer;
 use sinew_wire::{MAX_HEADERS, MAX_LARGE_PAYLOAD, MAX_PAYLOAD};
 

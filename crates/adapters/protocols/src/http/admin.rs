@@ -6,14 +6,14 @@ use serde_json::{Value, json};
 use sinew_access::{Operation, Permit, Target};
 use sinew_connection::End;
 use sinew_observe::{View, Viewers};
+use sinew_survey::Survey;
+use sinew_survey::question::{Question, Rows};
 
 use super::asked::{Asked, number};
 use super::error::{HttpError, done, ok};
 use super::events::unbuffered;
 use crate::connection::Remote;
 use crate::session::ClientSession;
-use crate::survey::Survey;
-use crate::survey::question::{Question, Rows};
 
 /// Where no list is enforced, other hosts get only what a line grants them: the admin server asks them for its token.
 pub(super) fn is_admin(permit: &Permit, remote: Remote) -> bool {

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use sinew_access::{Permit, Verb};
 use sinew_connection::End;
 use sinew_services::calls::{StreamedAnswers, UnaryOptions, UnaryReply};
+use sinew_survey::shown;
 use sinew_wire::call::{GatheredItem, MAX_KEY, Status, Strategy};
 use sinew_wire::rollout::{VERSION_HEADER, requested_version};
 use sinew_wire::{Headers, Refusal, encode_call_header};
@@ -20,8 +21,8 @@ use super::executed::Executed;
 use super::message;
 use super::parameters::Parameters;
 use crate::context::Context;
+use crate::json;
 use crate::session::{ClientSession, reply_message};
-use crate::{json, shown};
 
 /// Answers that are ready are sent together, until their chunk has this many bytes.
 const CHUNK_BYTES: usize = 32 << 10;

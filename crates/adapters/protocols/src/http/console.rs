@@ -2,8 +2,7 @@
 
 use sinew_observe::{Health, View, Viewers};
 use sinew_peers::WebEntrance;
-
-use crate::survey::Survey;
+use sinew_survey::Survey;
 
 /// What the HTTP API shows of the whole realm, and the way into it.
 pub struct Console {

@@ -10,8 +10,8 @@ use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt;
 use hyper::body::Body as _;
 use sinew_access::Permit;
+use sinew_core::header_text;
 use sinew_core::session::{CONTENT_TYPE, CORRELATION_ID};
-use sinew_nats::header_text;
 use sinew_wire::rollout::VERSION_HEADER;
 use sinew_wire::{DecodeError, Headers, Limit, Mark, Refusal, TRACEPARENT, encode_header};
 

@@ -6,8 +6,7 @@
 use std::net::IpAddr;
 
 use axum::http::{HeaderMap, HeaderValue, header};
-
-use crate::address::split_host;
+use sinew_link::split_host;
 
 /// The entries of `http.origins`: an origin, a host name for all its schemes and ports, or `*`.
 #[derive(Debug)]

@@ -11,6 +11,8 @@ use serde_json::{Map, Value, json};
 use sinew_access::Permit;
 use sinew_observe::api::Load;
 use sinew_services::calls::{UnaryCaller, UnaryReply};
+use sinew_survey::question::{Calls, Question};
+use sinew_survey::{Member, Survey};
 use sinew_wire::call::Status;
 use sinew_wire::find::{FoundRow, check_question};
 use sinew_wire::view::Presence;
@@ -19,8 +21,6 @@ use sinew_wire::{LookupOutcome, PeerId, ServiceInstance, ServiceSummaryRow};
 use super::asked::Asked;
 use super::error::{HttpError, ok};
 use crate::context::Context;
-use crate::survey::question::{Calls, Question};
-use crate::survey::{Member, Survey};
 
 /// The most instances of one name that a listing of announcements shows.
 const MAX_STATES: usize = 3;

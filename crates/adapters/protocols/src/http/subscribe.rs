@@ -12,14 +12,15 @@ use sinew_core::session::{Session, Subscribe};
 use sinew_core::{Interval, Reservation};
 use sinew_observe::DropReason;
 use sinew_pubsub::{Queued, Slice};
+use sinew_survey::shown;
 use sinew_wire::entry::Entries;
 
 use super::asked::{Asked, pattern};
 use super::error::HttpError;
 use super::events::{Events, Feed, respond};
 use crate::context::LARGE_BUFFER;
+use crate::json;
 use crate::session::ClientSession;
-use crate::{json, shown};
 
 /// The most messages in one chunk of the response.
 const CHUNK_MESSAGES: usize = 256;

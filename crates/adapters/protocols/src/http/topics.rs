@@ -8,14 +8,13 @@ use hashbrown::HashSet;
 use serde_json::{Value, json};
 use sinew_access::{Permit, Verb};
 use sinew_pubsub::PubSub;
+use sinew_survey::index::{Page, Row};
+use sinew_survey::question::{Last, Question};
+use sinew_survey::{Survey, shown};
 use sinew_topic::{Pattern, Topic};
 
 use super::asked::{Asked, pattern};
 use super::error::{HttpError, ok};
-use crate::shown;
-use crate::survey::Survey;
-use crate::survey::index::{Page, Row};
-use crate::survey::question::{Last, Question};
 
 /// Topics in one peek, and the most bytes of each payload if there are several.
 const MAX_PEEKED: usize = 200;
@@ -37,10 +36,10 @@ pub(super) async fn list(
     if permissions.is_enforced() && permissions.allowed(Verb::Subscribe).next().is_none() {
         return Ok(ok(&json!({ "rows": [], "next": null, "topics": 0, "full": false, "missing": [] })));
     }
-    let missing = survey.topics.update().await;
+    let missing = survey.topics().update().await;
     let pubsub = pubsub.clone();
-    let surveyed = Arc::clone(&survey.topics);
-    let read = survey.topics.with_index(move |index| {
+    let surveyed = Arc::clone(survey.topics());
+    let read = survey.topics().with_index(move |index| {
         let (is_visible, now) = (|topic: &str| permit.may(Verb::Subscribe, topic), Instant::now());
         let Page { rows, has_more, topics } = match text.as_str() {
             "" => index.children(&under, &after, limit, is_visible, now),
@@ -90,9 +89,9 @@ pub(super) async fn peek(
     if names.len() > 1 {
         preview = Some(preview.unwrap_or(MAX_PREVIEW).min(MAX_PREVIEW));
     }
-    let (mut missing, wanted) = (survey.topics.update().await, names.clone());
+    let (mut missing, wanted) = (survey.topics().update().await, names.clone());
     let nodes = survey
-        .topics
+        .topics()
         .with_index(move |index| wanted.iter().flat_map(|topic| index.publishing(topic)).collect::<HashSet<_>>());
     let (nodes, mut members) = (nodes.await.ok_or_else(HttpError::draining)?, survey.members());
     members.retain(|member| nodes.contains(&member.id) && !missing.contains(&member.name));
@@ -106,7 +105,7 @@ pub(super) async fn peek(
         json!({
             "topic": topic.as_str(),
             "listeners": pubsub.listeners(topic),
-            "views": survey.topics.views_of(topic.as_str()),
+            "views": survey.topics().views_of(topic.as_str()),
             "last": newest.map(|(_, last)| &last.message),
             "age_ms": newest.map(|(_, last)| last.age_ms),
             "node": newest.map(|(node, _)| &node.name),

@@ -9,6 +9,7 @@ use std::time::Instant;
 
 use bytes::BytesMut;
 use sinew_connection::End;
+use sinew_link::ListenAddress;
 use sinew_nats::{Connect, Info, NatsCodec, Traffic, write_goodbye};
 use sinew_observe::Route;
 use sinew_wire::Refusal;
@@ -16,7 +17,6 @@ use tokio::io::AsyncWriteExt;
 
 use self::events::{Client, Events};
 use self::monitor::{Monitor, Monitored};
-use crate::address::ListenAddress;
 use crate::connect_urls::{ConnectUrls, usable_by};
 use crate::connection::{Connection, Remote};
 use crate::context::Context;

@@ -3,12 +3,12 @@
 use serde_json::{Value, json};
 use sinew_observe::wall_clock_ms;
 use sinew_replica::serve::StoredMessage;
+use sinew_survey::shown;
 use sinew_wire::Headers;
 use sinew_wire::entry::Entry;
 use sinew_wire::stream::{ATTEMPTS_HEADER, ERROR_HEADER};
 
-use crate::json::Payload;
-use crate::shown;
+use crate::json::{Payload, time};
 
 /// As `sinew sub --from --json` prints it. `size` is that of the whole payload.
 pub(super) fn as_message(stored: &StoredMessage, preview: Option<usize>) -> Value {
@@ -48,7 +48,7 @@ pub(super) fn as_key(stored: &StoredMessage, preview: Option<usize>) -> Value {
 }
 
 fn completed(stored: &StoredMessage, mut object: Value) -> Value {
-    (object["time"], object["size"]) = (shown::time(stored.run.time_ms).into(), stored.payload.len().into());
+    (object["time"], object["size"]) = (time(stored.run.time_ms).into(), stored.payload.len().into());
     if stored.run.label.ttl_ms > 0 {
         let expires_ms = stored.run.time_ms.saturating_add(stored.run.label.ttl_ms);
         object["expires_in_ms"] = expires_ms.saturating_sub(wall_clock_ms()).into();

@@ -12,8 +12,8 @@ use sinew_wire::PeerId;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
-use super::answer::Answerer;
-use super::question::Question;
+use crate::answer::Answerer;
+use crate::question::Question;
 
 const SUBJECT: Subject = Subject { channel: "survey", step: IDLE.saturating_mul(3), max_answering: 256 };
 
@@ -30,13 +30,13 @@ const MAX_QUESTION_BYTES: usize = 1 << 20;
 const MAX_ANSWER_BYTES: usize = 160 << 20;
 
 #[derive(Debug, Clone)]
-pub(crate) struct Member {
-    pub(crate) id: PeerId,
-    pub(crate) name: String,
+pub struct Member {
+    pub id: PeerId,
+    pub name: String,
 }
 
 #[derive(Debug)]
-pub(super) struct Links {
+pub(crate) struct Links {
     own: Member,
     mesh: Option<Mesh>,
     answerer: Arc<Answerer>,
@@ -44,11 +44,11 @@ pub(super) struct Links {
 }
 
 impl Links {
-    pub(super) fn new(own: Member, mesh: Option<Mesh>, answerer: Arc<Answerer>) -> Self {
+    pub(crate) fn new(own: Member, mesh: Option<Mesh>, answerer: Arc<Answerer>) -> Self {
         Self { own, mesh, answerer, idle: Mutex::default() }
     }
 
-    pub(super) fn members(&self) -> Vec<Member> {
+    pub(crate) fn members(&self) -> Vec<Member> {
         let others = self.mesh.iter().flat_map(Mesh::peers);
         let others = others.map(|peer| Member {
             id: peer.info.peer,
@@ -58,7 +58,7 @@ impl Links {
     }
 
     /// `None` if the node gives no usable answer. The log says why.
-    pub(super) async fn ask<T: DeserializeOwned + Send + 'static>(
+    pub(crate) async fn ask<T: DeserializeOwned + Send + 'static>(
         &self,
         node: PeerId,
         question: &Question,
@@ -104,7 +104,7 @@ impl Links {
         }
     }
 
-    pub(super) fn tidy(&self) {
+    pub(crate) fn tidy(&self) {
         self.idle.lock().retain(|_, kept| {
             kept.retain(|(_, used)| used.elapsed() < IDLE);
             !kept.is_empty()
@@ -112,7 +112,7 @@ impl Links {
     }
 
     /// Answers the other nodes, until this one drains.
-    pub(super) fn serve(&self, draining: CancellationToken) {
+    pub(crate) fn serve(&self, draining: CancellationToken) {
         let Some(mesh) = &self.mesh else { return };
         let answerer = Arc::clone(&self.answerer);
         mesh.answer(SUBJECT, move |exchange| {

@@ -16,17 +16,17 @@ use sinew_pubsub::Recording;
 use sinew_services::calls::{BreakerState, InstanceView, ProcedureLoad};
 use sinew_wire::view::ViewSource;
 
-use super::question::{Calls, Changes, Last, Mark, Question, Rows, Sent};
+use crate::question::{Calls, Changes, Last, Mark, Question, Rows, Sent};
 use crate::shown;
 
 /// A recording costs every publish a copy, so it ends this long after the last question about topics.
-pub(super) const RECORD_FOR: Duration = Duration::from_secs(300);
+pub(crate) const RECORD_FOR: Duration = Duration::from_secs(300);
 
 /// A run has the time at which it was read, and may be noted this much later.
 const OVERLAP: Duration = Duration::from_millis(200);
 
 #[derive(Debug)]
-pub(super) struct Answerer {
+pub(crate) struct Answerer {
     gateway: Gateway,
     running: Mutex<Option<Running>>,
 }
@@ -40,12 +40,12 @@ struct Running {
 }
 
 impl Answerer {
-    pub(super) fn new(gateway: Gateway) -> Self {
+    pub(crate) fn new(gateway: Gateway) -> Self {
         Self { gateway, running: Mutex::default() }
     }
 
     /// On a blocking thread, because an answer may visit every topic or client.
-    pub(super) async fn answer(self: &Arc<Self>, question: Question) -> Option<Vec<u8>> {
+    pub(crate) async fn answer(self: &Arc<Self>, question: Question) -> Option<Vec<u8>> {
         fn encode(answer: impl Serialize) -> Option<Vec<u8>> {
             serde_json::to_vec(&answer).ok()
         }
@@ -65,7 +65,7 @@ impl Answerer {
         answering.await.ok()?
     }
 
-    pub(super) async fn tidy(self: &Arc<Self>) {
+    pub(crate) async fn tidy(self: &Arc<Self>) {
         if self.running.try_lock().is_some_and(|running| running.is_some()) {
             let this = Arc::clone(self);
             let end = move || drop(this.running.lock().take_if(|running| running.asked.elapsed() > RECORD_FOR));

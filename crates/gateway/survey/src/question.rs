@@ -5,7 +5,7 @@ use serde_json::Value;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(tag = "ask", rename_all = "snake_case")]
-pub(crate) enum Question {
+pub enum Question {
     /// Answered by [`Changes`]. The first one starts the node's recording.
     Topics { since: Option<Mark> },
     /// Answered by a list of [`Last`].
@@ -26,55 +26,55 @@ pub(crate) enum Question {
 
 /// A moment in a node's recording.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Mark {
+pub struct Mark {
     /// A random number.
-    pub(crate) recording: u64,
-    pub(crate) micros: u64,
+    pub recording: u64,
+    pub micros: u64,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Changes {
+pub struct Changes {
     /// What to send with the next question.
-    pub(crate) mark: Mark,
+    pub mark: Mark,
     /// The topics with new messages, each with the number of all its messages on this node.
-    pub(crate) topics: Vec<(String, u64)>,
-    pub(crate) is_full: bool,
+    pub topics: Vec<(String, u64)>,
+    pub is_full: bool,
     /// The patterns of the node's views of retained values, each with the number of its views.
-    pub(crate) views: Vec<(String, u64)>,
+    pub views: Vec<(String, u64)>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Last {
-    pub(crate) topic: String,
-    pub(crate) age_ms: u64,
+pub struct Last {
+    pub topic: String,
+    pub age_ms: u64,
     /// As the client gets it.
-    pub(crate) message: Value,
+    pub message: Value,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Rows {
+pub struct Rows {
     /// As the client gets them.
-    pub(crate) rows: Vec<Value>,
+    pub rows: Vec<Value>,
     /// With those beyond the limit.
-    pub(crate) total: usize,
+    pub total: usize,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Calls {
+pub struct Calls {
     /// The calls that this node has sent, by provider.
-    pub(crate) sent: Vec<Sent>,
+    pub sent: Vec<Sent>,
     /// The instances on this node, and the names of their clients.
-    pub(crate) clients: Vec<(u64, String)>,
+    pub clients: Vec<(u64, String)>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Sent {
-    pub(crate) node: String,
-    pub(crate) instance: u64,
-    pub(crate) calls: u64,
+pub struct Sent {
+    pub node: String,
+    pub instance: u64,
+    pub calls: u64,
     /// With the errors of the application.
-    pub(crate) failed: u64,
-    pub(crate) latency_us: Option<u64>,
+    pub failed: u64,
+    pub latency_us: Option<u64>,
     /// The node's circuit breaker keeps calls from it.
-    pub(crate) is_avoided: bool,
+    pub is_avoided: bool,
 }

@@ -8,17 +8,17 @@ use hashbrown::HashMap;
 use serde::Serialize;
 use sinew_wire::PeerId;
 
-use super::question::{Changes, Mark};
+use crate::question::{Changes, Mark};
 
 /// At this many topics new ones are left out, until others have been [`QUIET`].
-pub(super) const MAX_TOPICS: usize = 500_000;
+pub(crate) const MAX_TOPICS: usize = 500_000;
 const QUIET: Duration = Duration::from_secs(60);
 
 /// A rate is an average in which a message loses most of its weight within this many seconds.
 const RATE_SECONDS: f64 = 5.0;
 
 #[derive(Debug, Default)]
-pub(crate) struct Index {
+pub struct Index {
     topics: BTreeMap<Box<str>, Vec<Count>>,
     nodes: Vec<Source>,
     numbers: HashMap<PeerId, usize>,
@@ -48,22 +48,22 @@ struct Count {
 
 /// A topic, and whatever is below it.
 #[derive(Debug, Default, PartialEq, Serialize)]
-pub(crate) struct Row {
-    pub(crate) name: String,
+pub struct Row {
+    pub name: String,
     /// Whether the name itself has messages or a retained value.
-    pub(crate) is_topic: bool,
+    pub is_topic: bool,
     /// The topics whose names start with this one and a dot.
-    pub(crate) below: usize,
-    pub(crate) messages: u64,
-    pub(crate) rate: f64,
+    pub below: usize,
+    pub messages: u64,
+    pub rate: f64,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Page {
-    pub(crate) rows: Vec<Row>,
-    pub(crate) has_more: bool,
+pub struct Page {
+    pub rows: Vec<Row>,
+    pub has_more: bool,
     /// The topics in all pages.
-    pub(crate) topics: usize,
+    pub topics: usize,
 }
 
 fn faded(since: Instant, now: Instant) -> f64 {
@@ -76,16 +76,16 @@ fn order(name: &str) -> (&str, usize, &str) {
 }
 
 impl Index {
-    pub(super) fn with_topics<'a>(topics: impl Iterator<Item = &'a str>) -> Self {
+    pub(crate) fn with_topics<'a>(topics: impl Iterator<Item = &'a str>) -> Self {
         Self { topics: topics.map(|topic| (topic.into(), Vec::new())).collect(), ..Self::default() }
     }
 
-    pub(super) fn mark(&self, node: PeerId) -> Option<Mark> {
+    pub(crate) fn mark(&self, node: PeerId) -> Option<Mark> {
         self.numbers.get(&node).map(|number| self.nodes[*number].mark)
     }
 
     /// Returns how many topics found no room.
-    pub(super) fn merge(&mut self, id: PeerId, Changes { mark, topics, is_full, .. }: Changes, now: Instant) -> u64 {
+    pub(crate) fn merge(&mut self, id: PeerId, Changes { mark, topics, is_full, .. }: Changes, now: Instant) -> u64 {
         if self.topics.len() >= MAX_TOPICS {
             self.topics.retain(|_, counts| counts.iter().any(|count| now.saturating_duration_since(count.at) < QUIET));
         }
@@ -119,17 +119,17 @@ impl Index {
     }
 
     /// Whether topics are missing, here or on a node.
-    pub(crate) fn is_full(&self) -> bool {
+    pub fn is_full(&self) -> bool {
         self.is_full || self.nodes.iter().any(|node| node.is_full)
     }
 
     /// The nodes on which a topic was published.
-    pub(crate) fn publishing(&self, topic: &str) -> impl Iterator<Item = PeerId> {
+    pub fn publishing(&self, topic: &str) -> impl Iterator<Item = PeerId> {
         self.topics.get(topic).into_iter().flatten().map(|count| self.nodes[count.node].id)
     }
 
     /// The names that are one token longer than `parent`, of the topics that `is_visible` accepts.
-    pub(crate) fn children(
+    pub fn children(
         &self,
         parent: &str,
         after: &str,
@@ -148,7 +148,7 @@ impl Index {
     }
 
     /// The topics that `is_wanted` accepts.
-    pub(crate) fn search(&self, after: &str, limit: usize, is_wanted: impl Fn(&str) -> bool, now: Instant) -> Page {
+    pub fn search(&self, after: &str, limit: usize, is_wanted: impl Fn(&str) -> bool, now: Instant) -> Page {
         let topics = self.topics.iter().filter(|(topic, _)| is_wanted(topic));
         self.page(topics.map(|(topic, counts)| (&**topic, true, &counts[..])), after, limit, now)
     }

@@ -14,10 +14,10 @@ use sinew_wire::PeerId;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
-use super::answer::RECORD_FOR;
-use super::index::{Index, MAX_TOPICS};
-use super::links::{Links, Member};
-use super::question::{Changes, Question};
+use crate::answer::RECORD_FOR;
+use crate::index::{Index, MAX_TOPICS};
+use crate::links::{Links, Member};
+use crate::question::{Changes, Question};
 
 /// A node is asked at most this often, however many clients read the index.
 const FRESH: Duration = Duration::from_millis(900);
@@ -27,7 +27,7 @@ const READER_WAIT: Duration = Duration::from_secs(1);
 const PATIENCE: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
-pub(crate) struct Topics {
+pub struct Topics {
     links: Arc<Links>,
     pubsub: PubSub,
     /// Locked only on blocking threads.
@@ -49,7 +49,7 @@ struct Update {
 }
 
 impl Topics {
-    pub(super) fn new(links: Arc<Links>, pubsub: PubSub) -> Self {
+    pub(crate) fn new(links: Arc<Links>, pubsub: PubSub) -> Self {
         Self {
             links,
             pubsub,
@@ -61,7 +61,7 @@ impl Topics {
     }
 
     /// Asks the nodes for their changes. Returns the names of those that the index lacks.
-    pub(crate) async fn update(self: &Arc<Self>) -> Vec<String> {
+    pub async fn update(self: &Arc<Self>) -> Vec<String> {
         let update = |Member { id, name }| {
             let (done, was_answered) = self.update_of(id);
             async move { (!timeout(READER_WAIT, done).await.map_or(was_answered, |done| done.is_some())).then_some(name) }
@@ -73,7 +73,7 @@ impl Topics {
     }
 
     /// How many views of retained values follow this topic on all nodes, as of the last [`Self::update`].
-    pub(crate) fn views_of(&self, topic: &str) -> u64 {
+    pub fn views_of(&self, topic: &str) -> u64 {
         let views = self.views.lock();
         let matching = views.values().flatten().filter(|(pattern, _)| pattern.matches(topic));
         matching.fold(0, |sum, (_, views)| sum.saturating_add(*views))
@@ -104,7 +104,7 @@ impl Topics {
     }
 
     /// Runs `work` on a blocking thread. `None` if the runtime is shutting down.
-    pub(crate) async fn with_index<T: Send + 'static>(
+    pub async fn with_index<T: Send + 'static>(
         self: &Arc<Self>,
         work: impl FnOnce(&mut Index) -> T + Send + 'static,
     ) -> Option<T> {
@@ -117,7 +117,7 @@ impl Topics {
         working.await.ok()
     }
 
-    pub(super) async fn tidy(self: &Arc<Self>) {
+    pub(crate) async fn tidy(self: &Arc<Self>) {
         let has_ended = {
             let mut updates = self.updates.lock();
             let was_read = !updates.is_empty();
@@ -130,7 +130,7 @@ impl Topics {
         }
     }
 
-    pub(super) fn unlisted(&self) -> u64 {
+    pub(crate) fn unlisted(&self) -> u64 {
         self.unlisted.load(Relaxed) + self.pubsub.unrecorded()
     }
 }

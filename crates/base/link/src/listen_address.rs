@@ -1,4 +1,4 @@
-//! The addresses of listeners, such as `nats://0.0.0.0:4222`.
+//! The addresses of the listeners for NATS, MQTT and HTTP, such as `nats://0.0.0.0:4222`.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr};
@@ -9,24 +9,26 @@ pub const HTTP_PORT: u16 = 4700;
 
 /// What a listener speaks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Protocol {
+pub enum Protocol {
+    /// Core NATS and JetStream.
     Nats,
+    /// Versions 3.1.1 and 5.
     Mqtt,
     /// Also NATS and MQTT over WebSocket.
     Http,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Scheme {
-    pub(crate) name: &'static str,
-    pub(crate) protocol: Protocol,
-    pub(crate) tls: bool,
+struct Scheme {
+    name: &'static str,
+    protocol: Protocol,
+    tls: bool,
     default_port: u16,
 }
 
 const HTTP: Scheme = Scheme { name: "http", protocol: Protocol::Http, tls: false, default_port: HTTP_PORT };
 
-pub(crate) const SCHEMES: [Scheme; 6] = [
+const SCHEMES: [Scheme; 6] = [
     Scheme { name: "nats", protocol: Protocol::Nats, tls: false, default_port: 4222 },
     Scheme { name: "nats+tls", protocol: Protocol::Nats, tls: true, default_port: 4222 },
     Scheme { name: "mqtt", protocol: Protocol::Mqtt, tls: false, default_port: 1883 },
@@ -40,10 +42,10 @@ pub(crate) const SCHEMES: [Scheme; 6] = [
 /// The schemes are `nats`, `nats+tls`, `mqtt`, `mqtts`, `http` and `https`. The last two include WebSocket.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListenAddress {
-    pub(crate) scheme: Scheme,
-    pub(crate) host: String,
-    pub(crate) port: u16,
-    pub(crate) interface: Option<Box<str>>,
+    scheme: Scheme,
+    host: String,
+    port: u16,
+    interface: Option<Box<str>>,
 }
 
 /// Why a text is not a [`ListenAddress`].
@@ -60,6 +62,11 @@ impl ListenAddress {
         split_scheme(text).is_some() || is_websocket(text)
     }
 
+    /// Each scheme, with what it speaks.
+    pub fn schemes() -> impl Iterator<Item = (&'static str, Protocol)> {
+        SCHEMES.into_iter().map(|scheme| (scheme.name, scheme.protocol))
+    }
+
     /// HTTP for this host only.
     pub fn local_http(port: u16) -> Self {
         Self { scheme: HTTP, host: "127.0.0.1".to_owned(), port, interface: None }
@@ -68,6 +75,11 @@ impl ListenAddress {
     /// The scheme, such as `nats`.
     pub const fn scheme(&self) -> &'static str {
         self.scheme.name
+    }
+
+    /// What the listener speaks.
+    pub const fn protocol(&self) -> Protocol {
+        self.scheme.protocol
     }
 
     /// Whether the listener needs a certificate.
@@ -107,7 +119,7 @@ impl ListenAddress {
     }
 
     /// `host:port`.
-    pub(crate) fn authority(&self) -> String {
+    pub fn authority(&self) -> String {
         let Self { host, port, .. } = self;
         if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
     }
@@ -123,7 +135,7 @@ fn is_websocket(text: &str) -> bool {
 }
 
 /// Splits `host[:port]`. Returns `None` unless the host is a name, an IPv4 address, or an IPv6 address in brackets.
-pub(crate) fn split_host(authority: &str) -> Option<(&str, Option<&str>)> {
+pub fn split_host(authority: &str) -> Option<(&str, Option<&str>)> {
     let (host, port) = match authority.rsplit_once(':') {
         Some((host, port)) if !authority.ends_with(']') => (host, Some(port)),
         _ => (authority, None),

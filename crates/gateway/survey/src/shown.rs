@@ -4,15 +4,14 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 use serde_json::Value;
-use sinew_nats::header_text;
+use sinew_core::header_text;
 use sinew_pubsub::LastMessage;
 use sinew_wire::Headers;
 use sinew_wire::entry::{Entries, Entry};
 
 use crate::json;
-pub(crate) use crate::json::time;
 
-pub(crate) fn message<'a>(topic: &'a str, entry: Entry<'a>, publisher: &'a str, seq: u64) -> json::Message<'a> {
+pub fn message<'a>(topic: &'a str, entry: Entry<'a>, publisher: &'a str, seq: u64) -> json::Message<'a> {
     json::Message {
         topic,
         payload: json::Payload::of(entry.payload),
@@ -24,19 +23,19 @@ pub(crate) fn message<'a>(topic: &'a str, entry: Entry<'a>, publisher: &'a str, 
     }
 }
 
-pub(crate) fn headers(encoded: &[u8]) -> BTreeMap<&str, json::Values<'_>> {
+pub fn headers(encoded: &[u8]) -> BTreeMap<&str, json::Values<'_>> {
     let headers = Headers::decode(encoded).unwrap_or_default().iter();
     json::headers(headers.filter_map(|(key, value)| Some((key, header_text(key, value)?))))
 }
 
 /// The first `preview` bytes of a payload. Text stays text.
-pub(crate) fn start_of(payload: &[u8], preview: Option<usize>) -> &[u8] {
+pub fn start_of(payload: &[u8], preview: Option<usize>) -> &[u8] {
     let Some(start) = preview.and_then(|length| payload.get(..length)) else { return payload };
     std::str::from_utf8(payload)
         .map_or(start, |text| (0..=start.len()).rev().find_map(|end| text.get(..end)).unwrap_or_default().as_bytes())
 }
 
-pub(crate) fn last(topic: &str, last: &LastMessage, retained: bool, preview: Option<usize>) -> Option<Value> {
+pub fn last(topic: &str, last: &LastMessage, retained: bool, preview: Option<usize>) -> Option<Value> {
     #[derive(Serialize)]
     struct Last<'a> {
         #[serde(flatten)]

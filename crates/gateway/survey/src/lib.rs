@@ -1,10 +1,14 @@
 //! Asks all nodes what only each of them knows: its topics and their last messages, its clients, its denials, and its
 //! calls to the providers of a service. The node that asks checks the client's permissions.
+//!
+//! Every node answers, also one that serves no console itself.
 
 mod answer;
-pub(crate) mod index;
+pub mod index;
+pub mod json;
 mod links;
-pub(crate) mod question;
+pub mod question;
+pub mod shown;
 mod topics;
 
 use std::collections::BTreeMap;
@@ -22,9 +26,9 @@ use tokio::runtime::Handle;
 
 use self::answer::Answerer;
 use self::links::Links;
-pub(crate) use self::links::Member;
+pub use self::links::Member;
 use self::question::Question;
-use self::topics::Topics;
+pub use self::topics::Topics;
 
 /// How often the node frees what nobody has asked for in a while.
 const TIDY_INTERVAL: Duration = Duration::from_secs(10);
@@ -36,15 +40,15 @@ const PATIENCE: Duration = Duration::from_secs(2);
 #[derive(Debug, Clone)]
 pub struct Survey {
     links: Arc<Links>,
-    pub(crate) topics: Arc<Topics>,
+    topics: Arc<Topics>,
 }
 
 /// The answers to one question.
 #[derive(Debug)]
-pub(crate) struct Answers<T> {
-    pub(crate) given: Vec<(Member, T)>,
+pub struct Answers<T> {
+    pub given: Vec<(Member, T)>,
     /// The names of the nodes that are silent.
-    pub(crate) missing: Vec<String>,
+    pub missing: Vec<String>,
 }
 
 impl Survey {
@@ -86,7 +90,7 @@ impl Survey {
     }
 
     /// The load of each procedure, summed over the realm, and the names of the nodes that the sums lack.
-    pub(crate) async fn loads(&self) -> (BTreeMap<String, Load>, Vec<String>) {
+    pub async fn loads(&self) -> (BTreeMap<String, Load>, Vec<String>) {
         let answers = self.ask::<BTreeMap<String, Load>>(self.members(), &Question::Load).await;
 
         let mut sums: BTreeMap<String, Load> = BTreeMap::new();
@@ -100,12 +104,17 @@ impl Survey {
         (sums, answers.missing)
     }
 
+    /// The topics of all nodes.
+    pub const fn topics(&self) -> &Arc<Topics> {
+        &self.topics
+    }
+
     /// This node first.
-    pub(crate) fn members(&self) -> Vec<Member> {
+    pub fn members(&self) -> Vec<Member> {
         self.links.members()
     }
 
-    pub(crate) async fn ask<T: DeserializeOwned + Send + 'static>(
+    pub async fn ask<T: DeserializeOwned + Send + 'static>(
         &self,
         members: Vec<Member>,
         question: &Question,
