@@ -1,4 +1,4 @@
-//! The tests reuse the build of the README's first command.
+//! The tests reuse the build of the README's first command, and an embedder builds only what it uses.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -39,4 +39,36 @@ fn the_tests_compile_no_crate_of_the_unoptimised_install_again() {
 fn an_optimised_install_lacks_the_features_of_the_tests() {
     let different = compiled_again("default");
     assert!(different.iter().any(|line| line.starts_with("the install has tokio v")), "{different:#?}");
+}
+
+#[test]
+fn a_node_without_features_needs_no_adapter_and_no_leaves() {
+    let built = crates_with_features(&["--package=sinew-node", "--no-default-features", "--edges=normal,build"]);
+    let is_built = |name: &str| built.iter().any(|line| line.starts_with(&format!("sinew-{name} v")));
+
+    assert!(is_built("survey"));
+    for name in ["protocols", "jetstream", "nats", "mqtt", "leaves", "uplink"] {
+        assert!(!is_built(name), "sinew-{name} is built");
+    }
+}
+
+#[test]
+fn the_check_without_features_reuses_the_dependencies_of_the_node() {
+    let mut selection: Vec<_> = include_str!("../../.ci/lib/without-features").lines().collect();
+    selection.push("--edges=normal,build,dev");
+    let tested = crates_with_features(&["--workspace", "--edges=normal,build,dev"]);
+
+    let used = crates_with_features(&["--package=sinew-node", "--no-default-features", "--edges=normal,build,dev"]);
+    let is_used = |line: &&String| {
+        let (name, _) = line.rsplit_once('[').expect("the format has brackets");
+        used.iter().any(|other| other.starts_with(name))
+    };
+
+    let checked = crates_with_features(&selection);
+    let again: Vec<_> = checked.difference(&tested).filter(is_used).collect();
+    assert!(
+        matches!(again[..], [node] if node.starts_with("sinew-node v") && node.ends_with("[]")),
+        "\n{again:#?}\nAdd missing features to the dev-dependencies in crates/node/Cargo.toml, and exclude each package \
+         that turns on the node's features in .ci/lib/without-features.\n"
+    );
 }

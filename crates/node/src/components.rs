@@ -11,9 +11,9 @@ use sinew_observe::{
     wall_clock_ms,
 };
 use sinew_peers::{AccessService, Gateway, Services};
-use sinew_protocols::Server;
 use sinew_pubsub::PubSub;
 use sinew_replica::serve::Streams;
+use sinew_survey::Survey;
 use sinew_wire::PeerId;
 use tokio_util::sync::DropGuard;
 
@@ -21,9 +21,10 @@ use crate::access::AccessSetup;
 use crate::handles::Handles;
 use crate::health::Tasks;
 use crate::lifetime::Lifetime;
-use crate::protocols::ProtocolListeners;
+use crate::protocols::{ProtocolListeners, ProtocolServer};
 use crate::realm::Realm;
 use crate::retained::RetainedValues;
+use crate::uplinks::Leaves;
 use crate::{Settings, StartError, component_config, memory, processors, replicated_log, uplinks};
 
 /// Where the components register their metrics, health checks and tasks.
@@ -53,8 +54,10 @@ impl Monitoring {
 /// The running components.
 pub(crate) struct Components {
     pub(crate) handles: Arc<Handles>,
-    pub(crate) protocol_server: Option<Server>,
-    pub(crate) protocol_routes: Vec<Route>,
+    pub(crate) protocol_server: ProtocolServer,
+    pub(crate) leaves: Arc<Leaves>,
+    /// For the admin server.
+    pub(crate) routes: Vec<Route>,
     pub(crate) retained: RetainedValues,
     pub(crate) access: AccessService,
     pub(crate) log_guard: DropGuard,
@@ -134,16 +137,20 @@ impl Components {
             streams,
             access: access.status(),
             gateway,
-            leaves,
             realm,
             budget,
             viewers: Viewers::default(),
             is_retiring: false.into(),
         });
         crate::metrics::register(&handles, readings, config.mesh.pool_max as u64);
-        let protocol_server = protocols.server.clone();
-        let protocol_routes = protocols.serve(&handles, readings, tasks);
-        Ok(Self { handles, protocol_server, protocol_routes, retained, access, log_guard })
+
+        // A node without an HTTP listener answers the consoles of the others.
+        let survey = Survey::start(&handles.gateway, peer, handles.name.clone());
+        survey.export(readings);
+        let (protocol_server, mut routes) =
+            protocols.serve(&handles, survey.clone(), leaves.on_leaf(), readings, tasks);
+        routes.extend([survey.load_route(), uplinks::route(&leaves)]);
+        Ok(Self { handles, protocol_server, leaves, routes, retained, access, log_guard })
     }
 }
 

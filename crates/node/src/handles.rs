@@ -3,7 +3,6 @@ use std::sync::atomic::AtomicBool;
 use std::time::Instant;
 
 use sinew_core::Budget;
-use sinew_leaves::Leaves;
 use sinew_link::{Address, ListenAddress};
 use sinew_observe::{Health, Metrics, Queues, UsageMeter, Viewers};
 use sinew_peers::{AccessStatus, Gateway};
@@ -39,7 +38,6 @@ pub(crate) struct Handles {
     pub(crate) streams: Streams,
     pub(crate) access: AccessStatus,
     pub(crate) gateway: Gateway,
-    pub(crate) leaves: Arc<Leaves>,
     pub(crate) realm: Realm,
     pub(crate) budget: Arc<Budget>,
     pub(crate) viewers: Viewers,

@@ -31,6 +31,16 @@
 //! # Ok(())
 //! # }
 //! ```
+//!
+//! # Features
+//!
+//! | feature | default | adds |
+//! |---|---|---|
+//! | `protocols` | yes | listeners for NATS, MQTT and HTTP clients |
+//! | `leaves` | yes | links between realms: the node can be a leaf or a hub |
+//! | `otlp` | no | the export of traces |
+//!
+//! [`Settings`] has the same fields in every build. A node refuses to start with a setting of a missing feature.
 
 #![warn(missing_docs)]
 
@@ -70,6 +80,7 @@ mod optimisation;
 #[cfg(feature = "otlp")]
 mod otlp;
 mod processors;
+#[cfg_attr(not(feature = "protocols"), path = "without/protocols.rs")]
 mod protocols;
 mod realm;
 mod remembered;
@@ -77,6 +88,7 @@ mod replicated_log;
 mod retained;
 mod runtime_dir;
 mod snapshots;
+#[cfg_attr(not(feature = "leaves"), path = "without/uplinks.rs")]
 mod uplinks;
 
 #[doc(hidden)]

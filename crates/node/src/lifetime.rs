@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use sinew_leaves::Leaves;
 use sinew_observe::Health;
 use sinew_peers::Gateway;
 use tokio::runtime::Handle;
 
 use crate::realm::Realm;
+use crate::uplinks::Leaves;
 
 /// How long a dropped node may take to disconnect its clients and leave its realm.
 const GOODBYE_TIMEOUT: Duration = Duration::from_secs(3);

@@ -10,7 +10,6 @@ use sinew_client::{Client, ConnectError};
 use sinew_link::{Address, ListenAddress};
 use sinew_observe::{Admin, AdminConfig, Check, Jam, Scope};
 use sinew_peers::{AccessService, PeerInfo};
-use sinew_protocols::Server;
 use sinew_wire::PeerId;
 use tokio::net::TcpListener;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -30,7 +29,9 @@ use crate::live::{Live, LiveProbe};
 use crate::optimisation::warn_if_unoptimised;
 #[cfg(feature = "otlp")]
 use crate::otlp::Otlp;
+use crate::protocols::ProtocolServer;
 use crate::retained::RetainedValues;
+use crate::uplinks::Leaves;
 use crate::{Settings, StartError, format_size, former_realms, former_store, memory, snapshots};
 
 /// A running node.
@@ -45,7 +46,8 @@ pub struct Node {
     _lifetime: Lifetime,
     peer: PeerId,
     handles: Arc<Handles>,
-    protocol_server: Option<Server>,
+    protocol_server: ProtocolServer,
+    leaves: Arc<Leaves>,
     drain_timeout: Duration,
     fixed_udp_ports: Vec<SocketAddr>,
     serving: Check,
@@ -93,7 +95,7 @@ impl Node {
             Some(address) => Some(guard_admin(address, &config, &storage, &access).await),
             None => None,
         };
-        let Components { handles, protocol_server, protocol_routes, retained, access, log_guard } =
+        let Components { handles, protocol_server, leaves, routes, retained, access, log_guard } =
             Components::start(&config, &storage.identity, access, admin_address, &mut monitoring, &mut lifetime)
                 .await?;
 
@@ -109,22 +111,14 @@ impl Node {
                 let guard = pass.as_ref().map(|pass| Arc::clone(&pass.0) as _);
                 let admin =
                     AdminConfig { token, trust_loopback: config.trust_loopback, guard, ..AdminConfig::default() };
-                let serve = Admin::serve(
-                    listener,
-                    registry,
-                    health.clone(),
-                    snapshots::views(&handles, protocol_routes),
-                    admin,
-                );
+                let serve = Admin::serve(listener, registry, health.clone(), snapshots::views(&handles, routes), admin);
                 (Some(serve.map_err(|source| StartError::Admin { address, source })?), None)
             }
-            None if AdminSocket::is_wanted(&config) => {
-                (None, Some((registry, snapshots::views(&handles, protocol_routes))))
-            }
+            None if AdminSocket::is_wanted(&config) => (None, Some((registry, snapshots::views(&handles, routes)))),
             None => (None, None),
         };
         tokio::join!(access.catch_up(), handles.streams.open(health));
-        handles.leaves.declared().await;
+        leaves.declared().await;
         serving.pass();
 
         // Only now, so that `sinew check` does not take a script that is starting for a node that is not ready.
@@ -143,6 +137,7 @@ impl Node {
             peer,
             handles,
             protocol_server,
+            leaves,
             drain_timeout: config.drain_timeout,
             fixed_udp_ports,
             serving,

@@ -1,4 +1,4 @@
-//! Opens the listeners for NATS, MQTT and HTTP clients.
+//! The feature `protocols`: opens, serves and ends the listeners for NATS, MQTT and HTTP clients.
 
 use std::io;
 use std::sync::Arc;
@@ -6,11 +6,12 @@ use std::sync::Arc;
 use sinew_core::Budget;
 use sinew_link::{Identity, ListenAddress, ServerTls, WebAcceptor};
 use sinew_observe::{Readings, Route};
-use sinew_peers::{Gateway, WebEntrance};
+use sinew_peers::{Gateway, OnLeaf, WebEntrance};
 use sinew_protocols::{
     CertificateField, Console, Listener, MqttConfig, OfflineLimits, Server, ServerConfig, SessionFileError, TlsConfig,
 };
 use sinew_survey::Survey;
+use sinew_wire::MAX_PAYLOAD;
 use tracing::warn;
 
 use crate::handles::Handles;
@@ -18,6 +19,9 @@ use crate::health::Tasks;
 use crate::live::history_view;
 use crate::realm::Realm;
 use crate::{Settings, StartError, StorageError, component_config};
+
+/// The device list of a large Zigbee network has several MiB.
+const MQTT_PAYLOAD: u64 = 16 << 20;
 
 /// Bound listeners that do not accept yet.
 #[derive(Debug)]
@@ -45,7 +49,7 @@ impl ProtocolListeners {
         }
         let advertise =
             settings.protocol_advertise.iter().chain(listeners.iter().map(Listener::address)).cloned().collect();
-        if let Some(address) = settings.local_http() {
+        if let Some(address) = local_http(settings) {
             match Listener::bind(&address, &[], None).await {
                 Ok(listener) => listeners.push(listener),
                 Err(error) => warn!(%address, %error, "starting without HTTP; set http.local_port to a free port"),
@@ -64,7 +68,7 @@ impl ProtocolListeners {
             bytes: component_config::bytes(settings.mqtt_offline_bytes),
             qos0: settings.mqtt_offline_qos0,
         };
-        let mqtt_payload = component_config::bytes(settings.mqtt_payload());
+        let mqtt_payload = component_config::bytes(mqtt_payload(settings));
         let acceptor = WebAcceptor::new(identity, component_config::link(settings)).map_err(StartError::Certificate)?;
         Ok(Self {
             listeners,
@@ -123,21 +127,23 @@ impl Protocols {
         self.listeners.iter().map(|listener| listener.address().clone()).collect()
     }
 
-    /// Starts accepting. Returns the routes for the admin server.
-    pub(crate) fn serve(self, handles: &Arc<Handles>, readings: &Readings, tasks: &mut Tasks) -> Vec<Route> {
-        // A node without these listeners answers the consoles of the others.
-        let survey = Survey::start(&handles.gateway, handles.node, handles.name.clone());
-        survey.export(readings);
-        let mut routes = vec![survey.load_route()];
-
+    /// Starts accepting. Also returns the routes for the admin server.
+    pub(crate) fn serve(
+        self,
+        handles: &Arc<Handles>,
+        survey: Survey,
+        on_leaf: OnLeaf,
+        readings: &Readings,
+        tasks: &mut Tasks,
+    ) -> (ProtocolServer, Vec<Route>) {
         let tls = self.tls;
         let help = "When tls.certificate expires, in seconds since 1970, or 0 if no listener uses it";
         readings
             .gauge("tls_certificate_until", help, move || tls.as_ref().and_then(TlsConfig::valid_until).unwrap_or(0));
 
-        let Some(server) = self.server else { return routes };
+        let Some(server) = self.server else { return (ProtocolServer(None), Vec::new()) };
         server.export(readings);
-        let entrance = WebEntrance::new(handles.gateway.clone(), self.acceptor, handles.leaves.on_leaf(), handles.open);
+        let entrance = WebEntrance::new(handles.gateway.clone(), self.acceptor, on_leaf, handles.open);
         let console = Arc::new(Console {
             survey,
             entrance,
@@ -148,8 +154,36 @@ impl Protocols {
         for (listener, address) in self.listeners.into_iter().zip(&handles.protocol_addresses) {
             tasks.add_listener(&handles.health, address, server.serve(listener, Arc::clone(&console)));
         }
-        routes.extend(server.admin_routes());
-        routes
+        let routes = server.admin_routes();
+        (ProtocolServer(Some(server)), routes)
+    }
+}
+
+/// The server of listeners that accept.
+#[derive(Debug)]
+pub(crate) struct ProtocolServer(Option<Server>);
+
+impl ProtocolServer {
+    /// Stops accepting HTTP connections, and waits for the responses that are due. Cancel safe.
+    pub(crate) async fn finish_requests(&self) {
+        if let Some(server) = &self.0 {
+            server.finish_requests().await;
+        }
+    }
+}
+
+/// The listener of `http.local_port`, unless an HTTP listener is configured.
+fn local_http(settings: &Settings) -> Option<ListenAddress> {
+    let is_configured = settings.protocol_listeners.iter().any(|address| address.scheme().starts_with("http"));
+    settings.http_local_port.filter(|_| !is_configured).map(ListenAddress::local_http)
+}
+
+/// The largest payload that an MQTT client may publish.
+fn mqtt_payload(settings: &Settings) -> u64 {
+    match (settings.mqtt_max_message_bytes, settings.limits.max_message_bytes) {
+        (0, all) if all == MAX_PAYLOAD as u64 => (settings.limits.queue_memory / 4).clamp(all, MQTT_PAYLOAD),
+        (0, all) => all,
+        (own, _) => own,
     }
 }
 

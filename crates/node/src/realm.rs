@@ -45,6 +45,7 @@ pub(crate) struct Others {
     pub(crate) mesh: Mesh,
     pub(crate) access: AccessControl,
     /// How many other nodes this one remembers, or 1 if it only has bootstrap addresses.
+    #[cfg_attr(not(feature = "protocols"), allow(dead_code))]
     pub(crate) expected: usize,
     pub(crate) remembers_members: bool,
     pub(crate) meeting: Option<Arc<Meeting>>,

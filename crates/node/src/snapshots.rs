@@ -25,7 +25,7 @@ const MAX_SERVICES: usize = 10_000;
 const MAX_INSTANCES: usize = 256;
 
 pub(crate) fn views(handles: &Arc<Handles>, mut routes: Vec<Route>) -> Views {
-    routes.extend([crate::find::route(handles), crate::uplinks::route(&handles.leaves)]);
+    routes.push(crate::find::route(handles));
 
     let mesh = handles.realm.others.as_ref().map(|others| others.mesh.clone());
     routes.extend(crate::leaving::routes(handles));

@@ -1,10 +1,11 @@
-//! Connects the node to other realms, and shows these links at `GET /api/v1/uplinks`.
+//! The feature `leaves`: connects the node to other realms, and shows these links at `GET /api/v1/uplinks`.
 
 use std::sync::Arc;
 
 use serde_json::json;
 use sinew_core::Budget;
-use sinew_leaves::{Leaves, LeavesConfig, UplinkConfig};
+pub(crate) use sinew_leaves::Leaves;
+use sinew_leaves::{LeavesConfig, UplinkConfig};
 use sinew_link::Identity;
 use sinew_observe::{Route, RouteError};
 use sinew_peers::Gateway;
@@ -19,7 +20,7 @@ pub(crate) fn start(
     gateway: &Gateway,
     streams: &Streams,
     budget: &Arc<Budget>,
-    protocols: &Protocols,
+    #[cfg_attr(not(feature = "protocols"), expect(unused_variables))] protocols: &Protocols,
 ) -> Result<Arc<Leaves>, Invalid> {
     let invalid = |problem: String| Invalid { key: "uplink.identity", problem };
     let identity = config.uplink_identity.as_deref().map(Identity::load).transpose();
@@ -37,7 +38,10 @@ pub(crate) fn start(
         data_dir: config.data_dir.clone(),
         uplink,
         copies: parse_copies(&config.uplink_copies).map_err(|problem| Invalid { key: "uplink.copies", problem })?,
+        #[cfg(feature = "protocols")]
         jetstream: protocols.server.as_ref().and_then(|server| server.jetstream()),
+        #[cfg(not(feature = "protocols"))]
+        jetstream: None,
     };
     Leaves::start(gateway, streams.clone(), Arc::clone(budget), config).map(Arc::new).map_err(invalid)
 }

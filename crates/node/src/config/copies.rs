@@ -10,12 +10,6 @@ use super::values::{parse_count, parse_word, quoted};
 
 const EXAMPLE: &str = "write it like `stream log --topics log.> --to-hub` or `kv config --from-hub`";
 
-/// Commas separate topics, so several entries in one value have semicolons between them.
-pub(super) fn split_entries(values: &[String]) -> Vec<String> {
-    let entries = values.iter().flat_map(|value| value.split(';')).map(str::trim);
-    entries.filter(|entry| !entry.is_empty()).map(str::to_owned).collect()
-}
-
 pub(crate) fn parse_copies(entries: &[String]) -> Result<Vec<DeclaredCopy>, String> {
     let mut copies: Vec<DeclaredCopy> = Vec::new();
     for entry in entries {

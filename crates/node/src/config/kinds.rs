@@ -8,15 +8,13 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use sinew_link::{Address, AddressError, ListenAddress, Proxies};
 use sinew_observe::TrustLoopback;
-use sinew_protocols::{CertificateField, check_origin_entry};
 use sinew_replica::Offer;
 
 use self::Parser::{List, Single};
-use super::copies::{parse_copies, split_entries};
 use super::invite::Given;
 use super::values::{
     MAX_ADDRESS, parse_addresses, parse_admin, parse_count, parse_log_level, parse_path, parse_switch, parse_word,
-    quoted, short_address, split,
+    quoted, short_address, split, split_entries,
 };
 use super::{Secret, format_duration, format_size, name, parse_duration, parse_size};
 
@@ -227,15 +225,21 @@ pub(super) const PORT: Kind<Option<u16>> = kind("port, `off`", Single(parse_port
 
 pub(super) const ORIGINS: Kind<Vec<String>> = Kind {
     name: "list of origins, host names, `*`",
-    check: |list| list.iter().try_for_each(|entry| check_origin_entry(short_address(entry)?)),
+    #[cfg(feature = "protocols")]
+    check: |list| list.iter().try_for_each(|entry| sinew_protocols::check_origin_entry(short_address(entry)?)),
     ..MULTIADDRESSES
 };
 
-pub(super) const FILTERS: Kind<Vec<String>> =
-    Kind { name: "list of patterns", check: |list| sinew_uplink::Filters::parse(list).map(drop), ..MULTIADDRESSES };
+pub(super) const FILTERS: Kind<Vec<String>> = Kind {
+    name: "list of patterns",
+    #[cfg(feature = "leaves")]
+    check: |list| sinew_uplink::Filters::parse(list).map(drop),
+    ..MULTIADDRESSES
+};
 
 pub(super) const COPIES: Kind<Vec<String>> = Kind {
-    check: |list| parse_copies(list).map(drop),
+    #[cfg(feature = "leaves")]
+    check: |list| super::copies::parse_copies(list).map(drop),
     ..kind("list of copies, or one text with `;` between them", List(|texts| Ok(split_entries(texts))), |list| {
         json!(list)
     })
@@ -252,7 +256,11 @@ pub(super) const NETWORKS: Kind<Vec<String>> = Kind {
 
 pub(super) const CERTIFICATE_FIELDS: Kind<Vec<String>> = Kind {
     name: "list of fields",
-    check: |list| list.iter().try_for_each(|field| CertificateField::parse(field).map(drop).map_err(str::to_owned)),
+    #[cfg(feature = "protocols")]
+    check: |list| {
+        list.iter()
+            .try_for_each(|field| sinew_protocols::CertificateField::parse(field).map(drop).map_err(str::to_owned))
+    },
     ..MULTIADDRESSES
 };
 
@@ -359,7 +367,6 @@ fn check_token(token: &str) -> Result<(), String> {
 }
 
 fn check_collector(url: &str) -> Result<(), String> {
-    ensure(cfg!(feature = "otlp"), "this program was built without the feature otlp")?;
     let host = url.strip_prefix("http://").filter(|host| !host.starts_with('/')).unwrap_or_default();
     let valid = (1..=MAX_ADDRESS).contains(&host.len()) && host.bytes().all(|byte| byte.is_ascii_graphic());
     ensure(valid, format!("{} is not a URL such as http://127.0.0.1:4318; for TLS, use a local collector", quoted(url)))

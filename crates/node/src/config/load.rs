@@ -148,7 +148,7 @@ impl Loader {
         // Only here is it known whether the default limit was asked for, and so applies to MQTT too.
         if origins.contains_key("limits.max_message_bytes") && !origins.contains_key("mqtt.max_message_bytes") {
             let is_default = settings.limits.max_message_bytes == sinew_wire::MAX_PAYLOAD as u64;
-            if is_default && settings.mqtt_max_message_bytes == 0 {
+            if cfg!(feature = "protocols") && is_default && settings.mqtt_max_message_bytes == 0 {
                 settings.mqtt_max_message_bytes = settings.limits.max_message_bytes;
             }
         }

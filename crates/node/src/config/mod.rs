@@ -1,9 +1,11 @@
 //! A node's configuration. `table.rs` declares every key; the other files load, validate and print them.
 
+#[cfg(feature = "leaves")]
 pub(crate) mod copies;
 mod declare;
 mod effective;
 mod error;
+mod features;
 mod invite;
 mod invite_variable;
 pub(crate) mod joined;

@@ -1,13 +1,9 @@
 //! The rules for the listeners of NATS, MQTT and HTTP.
 
 use sinew_link::{ListenAddress, Proxies};
-use sinew_wire::MAX_PAYLOAD;
 
 use super::values::split;
 use super::{Invalid, Settings};
-
-/// The device list of a large Zigbee network has several MiB.
-const MQTT_PAYLOAD: u64 = 16 << 20;
 
 /// Splits the values of `listen` into those for Sinew's own protocol and the others.
 pub(super) fn partition(values: &[String]) -> (Vec<String>, Vec<String>) {
@@ -15,24 +11,9 @@ pub(super) fn partition(values: &[String]) -> (Vec<String>, Vec<String>) {
 }
 
 impl Settings {
-    /// The listener of `http.local_port`, unless an HTTP listener is configured.
-    pub(crate) fn local_http(&self) -> Option<ListenAddress> {
-        let is_configured = self.protocol_listeners.iter().any(|address| address.scheme().starts_with("http"));
-        self.http_local_port.filter(|_| !is_configured).map(ListenAddress::local_http)
-    }
-
     /// Whether the retained values of SDK clients are persistent.
     pub(crate) fn persists_retained(&self) -> bool {
         self.persist_retained || self.protocol_listeners.iter().any(|address| address.scheme().starts_with("mqtt"))
-    }
-
-    /// The largest payload that an MQTT client may publish.
-    pub(crate) fn mqtt_payload(&self) -> u64 {
-        match (self.mqtt_max_message_bytes, self.limits.max_message_bytes) {
-            (0, all) if all == MAX_PAYLOAD as u64 => (self.limits.queue_memory / 4).clamp(all, MQTT_PAYLOAD),
-            (0, all) => all,
-            (own, _) => own,
-        }
     }
 
     /// The load balancers. Validation has checked their addresses.

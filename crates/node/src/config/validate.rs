@@ -15,6 +15,7 @@ fn ensure(ok: bool, key: &'static str, problem: impl FnOnce() -> String) -> Resu
 impl Settings {
     /// Checks every value, alone and against the others. [`Node::start_with`](crate::Node::start_with) does it too.
     pub fn validate(&self) -> Result<(), Invalid> {
+        self.validate_features()?;
         for key in KEYS {
             (key.check)(self).map_err(|problem| Invalid { key: key.name, problem })?;
         }

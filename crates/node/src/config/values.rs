@@ -12,6 +12,12 @@ const QUOTED: usize = 60;
 /// Maximum length of an address or URL, in bytes.
 pub(super) const MAX_ADDRESS: usize = 256;
 
+/// Commas separate topics, so several entries in one value have semicolons between them.
+pub(super) fn split_entries(values: &[String]) -> Vec<String> {
+    let entries = values.iter().flat_map(|value| value.split(';')).map(str::trim);
+    entries.filter(|entry| !entry.is_empty()).map(str::to_owned).collect()
+}
+
 /// Quotes a value for an error message, truncating a long one.
 pub(super) fn quoted(text: &str) -> String {
     match text.char_indices().nth(QUOTED) {

@@ -156,18 +156,17 @@ impl Node {
 
         // Leaves and HTTP clients move first, while this node still takes their calls.
         let requests = async {
-            let Some(server) = &self.protocol_server else { return };
-            let _late = timeout(left(Step::Calls) * 2 / 3, server.finish_requests()).await;
+            let _late = timeout(left(Step::Calls) * 2 / 3, self.protocol_server.finish_requests()).await;
         };
         tokio::join!(
             requests,
             self.handles.log.hand_over(left(Step::Calls).min(replicated_log::DRAIN_STEP)),
-            self.handles.leaves.hand_over(left(Step::Calls) * 2 / 3),
+            self.leaves.hand_over(left(Step::Calls) * 2 / 3),
         );
         self.handles.realm.finish_calls(left(Step::Calls)).await;
         let cut = self.handles.gateway.drain(left(Step::Clients)).await;
         tokio::join!(
-            self.handles.leaves.drain(left(Step::Clients)),
+            self.leaves.drain(left(Step::Clients)),
             self.handles.realm.report_departures(left(Step::Clients).min(GOODBYES)),
         );
 

@@ -5,4 +5,7 @@ mod common;
 mod config;
 mod health;
 mod node;
+#[cfg(feature = "leaves")]
 mod uplink;
+#[cfg(not(any(feature = "protocols", feature = "leaves")))]
+mod without_features;
