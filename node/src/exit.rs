@@ -1,21 +1,14 @@
 //! Exit codes, and the mapping from errors to them.
 
-use std::ffi::OsString;
 use std::io;
 use std::process::ExitCode;
-use std::time::SystemTime;
 
-use serde_json::json;
 use sinew_client::streams::{Rejection, StreamError};
 use sinew_client::{
     AnnounceError, CallError, ConnectError, FlushError, ListError, LookupError, PublishError, Refusal, RefusedRun,
     SettleError, SubscribeError,
 };
 use sinew_node::{ConfigError, Invalid, StartError};
-
-use crate::cli::secrets;
-use crate::output::Output;
-use crate::stdout;
 
 /// Exit codes that scripts rely on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,31 +44,6 @@ pub(crate) fn failure(code: Code, text: impl Into<String>) -> anyhow::Error {
 /// An error in the command line or in a file that it names.
 pub(crate) fn usage(problem: impl std::fmt::Display) -> anyhow::Error {
     failure(Code::Usage, problem.to_string())
-}
-
-/// The context of an error that ends a node whose log is JSON.
-#[derive(Debug, thiserror::Error)]
-#[error("")]
-pub(crate) struct InJsonLog;
-
-/// Prints the error on stderr, without the secrets among the `arguments`, and returns its exit code.
-///
-/// A command that prints a stream ends quietly when its reader has left, as in `sinew sub t | head`.
-pub(crate) fn report(error: &anyhow::Error, arguments: &[OsString], output: Output) -> Code {
-    let mut io_errors = error.chain().filter_map(|cause| cause.downcast_ref::<io::Error>());
-    if io_errors.any(|cause| cause.kind() == io::ErrorKind::BrokenPipe) && stdout::is_closed() {
-        return Code::Ok;
-    }
-
-    let words = words(error);
-    let words = secrets::hidden(&words, arguments).unwrap_or(words);
-    if error.is::<InJsonLog>() {
-        let timestamp = humantime::format_rfc3339_micros(SystemTime::now()).to_string();
-        output.say_always(json!({ "timestamp": timestamp, "level": "ERROR", "message": words, "target": "sinew" }));
-    } else {
-        output.error(words);
-    }
-    code_of(error)
 }
 
 /// Formats an error with its causes, skipping any cause that an outer message already quotes.

@@ -9,6 +9,7 @@ mod escape;
 mod exit;
 mod human;
 mod init;
+mod last_error;
 mod logging;
 mod memory;
 mod operator;
@@ -40,5 +41,5 @@ pub fn run(arguments: &[OsString]) -> Code {
     });
     let cli = Cli::from_matches(&matches);
     let output = Output::new(&cli.common);
-    commands::run(cli, &matches, output).unwrap_or_else(|error| exit::report(&error, arguments, output))
+    commands::run(cli, &matches, output).unwrap_or_else(|error| last_error::report(&error, arguments, output))
 }

@@ -1,7 +1,7 @@
 //! No import circle between the files of a crate, and no runtime in the pure folders.
 //!
-//! A file imports the file that defines each name it uses, followed through re-exports. `mod` declarations, `pub use`
-//! lines and `#[cfg(test)]` items are not imports.
+//! A file imports the file that defines each name it uses, and every file that re-exports the name on the way. `mod`
+//! declarations, `pub use` lines and `#[cfg(test)]` items are not imports, so a file of only these is in no circle.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::{Path, PathBuf};
@@ -20,6 +20,8 @@ const PURE: &[&str] = &["crates/messaging/services/src/leases", "crates/messagin
 struct Module {
     file: PathBuf,
     children: Vec<String>,
+    /// The files that replace a child in some builds, by the child's name.
+    replacements: BTreeMap<String, String>,
     /// The path behind each name that a `use` brings into scope.
     scope: BTreeMap<String, Name>,
     uses: Vec<Name>,
@@ -30,6 +32,12 @@ fn is_test_only(attributes: &[Attribute]) -> bool {
         let condition = list.tokens.to_string().replace(' ', "");
         list.path.is_ident("cfg") && (condition == "test" || condition.starts_with("all(test,"))
     })
+}
+
+/// The path in an attribute such as `#[cfg_attr(CONDITION, path = "other.rs")]`.
+fn replacement(attribute: &Attribute) -> Option<String> {
+    let arguments = attribute.meta.require_list().ok()?.tokens.to_string();
+    Some(arguments.split_once("path = \"")?.1.split_once('"')?.0.to_owned())
 }
 
 impl Module {
@@ -60,7 +68,11 @@ impl Visit<'_> for Module {
     fn visit_item(&mut self, item: &Item) {
         match item {
             Item::Mod(syn::ItemMod { attrs, .. }) | Item::Use(syn::ItemUse { attrs, .. }) if is_test_only(attrs) => {}
-            Item::Mod(child) if child.content.is_none() => self.children.push(child.ident.to_string()),
+            Item::Mod(child) if child.content.is_none() => {
+                self.children.push(child.ident.to_string());
+                self.replacements
+                    .extend(child.attrs.iter().find_map(replacement).map(|file| (child.ident.to_string(), file)));
+            }
             Item::Use(item) => self.add_use(Name::new(), &item.tree, matches!(item.vis, Visibility::Inherited)),
             _ => visit::visit_item(self, item),
         }
@@ -75,6 +87,28 @@ impl Visit<'_> for Module {
         visit::visit_path(self, path);
     }
 
+    /// Finds the calls of a function that this file re-exports.
+    fn visit_expr_call(&mut self, call: &syn::ExprCall) {
+        if let syn::Expr::Path(function) = &*call.func {
+            let name = function.path.get_ident().map(ToString::to_string);
+            self.uses.extend(name.filter(|name| self.scope.contains_key(name)).map(|name| vec![name]));
+        }
+        visit::visit_expr_call(self, call);
+    }
+
+    /// The arguments of a macro are only tokens, so this takes all words that `::` joins for paths.
+    fn visit_macro(&mut self, call: &syn::Macro) {
+        let text = call.tokens.to_string().replace(" :: ", "::");
+
+        // Strings are left out, because a documentation comment is one, and its links are no imports.
+        let text = [r"\\", r#"\""#, "'\"'"].iter().fold(text, |text, escape| text.replace(escape, ""));
+        let code = text.split('"').step_by(2);
+        let words = code.flat_map(|code| code.split(|c: char| !c.is_alphanumeric() && c != '_' && c != ':'));
+        let paths = words.map(|word| word.trim_matches(':').split("::").map(str::to_owned).collect::<Name>());
+        self.uses.extend(paths.filter(|path| path.len() > 1));
+        visit::visit_macro(self, call);
+    }
+
     fn visit_visibility(&mut self, _: &Visibility) {}
 }
 
@@ -84,23 +118,29 @@ struct Crate(BTreeMap<Name, Module>);
 
 impl Crate {
     fn read(src: &Path) -> Self {
-        let (mut modules, mut unread) = (BTreeMap::new(), vec![Name::new()]);
-        while let Some(name) = unread.pop() {
+        let (mut modules, mut unread) = (BTreeMap::new(), vec![(Name::new(), None)]);
+        while let Some((name, replacement)) = unread.pop() {
             let base = src.join(name.join("/"));
             let files = [base.with_extension("rs"), base.join("mod.rs"), base.join("lib.rs"), base.join("main.rs")];
             let file = files.into_iter().find(|file| file.exists()).unwrap_or_else(|| panic!("no file for {base:?}"));
-            let syntax = syn::parse_file(&std::fs::read_to_string(&file).unwrap()).expect("valid Rust");
-            let mut module = Module { file, ..Module::default() };
-            module.visit_file(&syntax);
-            unread.extend(module.children.iter().map(|child| [name.clone(), vec![child.clone()]].concat()));
+            let mut module = Module { file: file.clone(), ..Module::default() };
+            for file in [file].into_iter().chain(replacement) {
+                module.visit_file(&syn::parse_file(&std::fs::read_to_string(file).unwrap()).expect("valid Rust"));
+            }
+
+            for child in &module.children {
+                let replacement = module.replacements.get(child).map(|file| module.file.with_file_name(file));
+                unread.push(([name.clone(), vec![child.clone()]].concat(), replacement));
+            }
             modules.insert(name, module);
         }
         Self(modules)
     }
 
-    /// The module that defines `path` as seen from the module `at`. For a name of another crate that is `at` itself.
-    fn resolve(&self, mut at: Name, path: &[String]) -> Name {
-        let Some((first, rest)) = path.split_first() else { return at };
+    /// The modules that pass on `path` as seen from the module `at`, and last the one that defines it. For a name of
+    /// another crate, that is the module which names the crate.
+    fn resolve(&self, mut at: Name, path: &[String]) -> Vec<Name> {
+        let Some((first, rest)) = path.split_first() else { return vec![at] };
         let module = &self.0[&at];
         match first.as_str() {
             "crate" => at.clear(),
@@ -109,8 +149,8 @@ impl Crate {
             _ if module.children.contains(first) => at.push(first.clone()),
             _ => {
                 return match module.scope.get(first).filter(|full| full[0] != *first) {
-                    Some(full) => self.resolve(at, &[full, rest].concat()),
-                    None => at,
+                    Some(full) => [vec![at.clone()], self.resolve(at, &[full, rest].concat())].concat(),
+                    None => vec![at],
                 };
             }
         }
@@ -120,7 +160,10 @@ impl Crate {
     /// The shortest circle through each file that is part of one, as `file (imported name) -> ...`.
     fn circles(&self) -> Vec<String> {
         let imports = |(name, module): (&Name, &Module)| {
-            let targets = module.uses.iter().rev().map(|path| (self.resolve(name.clone(), path), path.join("::")));
+            let targets =
+                module.uses.iter().rev().flat_map(|path| {
+                    self.resolve(name.clone(), path).into_iter().map(|target| (target, path.join("::")))
+                });
             (name.clone(), targets.filter(|(target, _)| target != name).collect())
         };
         let graph: BTreeMap<Name, BTreeMap<Name, String>> = self.0.iter().map(imports).collect();
@@ -172,7 +215,7 @@ fn pure_folders_use_no_runtime_clock_or_randomness() {
     assert!(pure.len() > PURE.len(), "the folders have moved");
     for (name, module) in pure {
         for path in &module.uses {
-            let source = &services.0[&services.resolve(name.clone(), path)];
+            let source = &services.0[services.resolve(name.clone(), path).last().unwrap()];
             let impure = IMPURE.contains(&&*path[0]) || path[path.len() - 1] == "now" || !is_pure(source);
             assert!(!impure, "{} uses {}", module.file.display(), path.join("::"));
         }
@@ -185,6 +228,8 @@ fn a_circle_is_found_through_re_exports_and_not_through_tests() {
         ("use crate::A; pub struct B(A);", 2),
         ("pub struct B(super::a::A);", 2),
         ("use crate::{a::{self as first}}; pub struct B(first::A);", 2),
+        ("pub struct B; fn f() { println!(\"{}\", crate::a::A::NAME); }", 2),
+        ("pub struct B; flags! { /** See [it](crate::a::A). */ C = 1 }", 0),
         ("pub struct B; #[cfg(test)] mod tests { use crate::A; }", 0),
     ] {
         let src = tempfile::tempdir().unwrap();
@@ -193,5 +238,25 @@ fn a_circle_is_found_through_re_exports_and_not_through_tests() {
             std::fs::write(src.path().join(file), text).unwrap();
         }
         assert_eq!(Crate::read(src.path()).circles().len(), files_in_circles, "{second}");
+    }
+}
+
+#[test]
+fn a_file_with_code_of_its_own_is_imported_with_each_name_that_it_passes_on() {
+    let replaced = "#[cfg_attr(windows, path = \"other.rs\")] mod a; mod b; pub use b::B; fn f() { a::g() }";
+    for (root, first, files_in_circles) in [
+        ("mod a; mod b; pub use b::B; pub struct All(a::A);", "use crate::B;", 2),
+        ("mod a; mod b; pub use b::B; pub use a::g; fn f() { g() }", "use crate::B;", 2),
+        (replaced, "", 2),
+        ("mod a; mod b; pub use b::B; pub struct All(a::A);", "use crate::b::B;", 0),
+        ("mod a; mod b; pub use b::B; pub use a::A;", "use crate::B;", 0),
+    ] {
+        let src = tempfile::tempdir().unwrap();
+        for (file, text) in
+            [("lib.rs", root), ("a.rs", first), ("other.rs", "use crate::B;"), ("b.rs", "pub struct B;")]
+        {
+            std::fs::write(src.path().join(file), text).unwrap();
+        }
+        assert_eq!(Crate::read(src.path()).circles().len(), files_in_circles, "{root} {first}");
     }
 }

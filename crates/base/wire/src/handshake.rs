@@ -65,7 +65,7 @@ impl Hello {
         if self.version < PROTOCOL_VERSION {
             return Err(Refusal::Version { node: PROTOCOL_VERSION });
         }
-        if self.instance == crate::stream::DURABLE_INSTANCE {
+        if self.instance == crate::stream::instances::DURABLE_INSTANCE {
             return Err(Refusal::Protocol("this instance number is reserved".to_owned()));
         }
         if self.realm != realm {

@@ -18,7 +18,7 @@ mod feed;
 mod freshness;
 mod history;
 mod import;
-mod instances;
+pub(crate) mod instances;
 mod jobs;
 mod lease;
 mod owner;

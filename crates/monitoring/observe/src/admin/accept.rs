@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tracing::warn;
 
-use super::AdminConfig;
+use super::config::AdminConfig;
 use super::connection::{self, Caller};
 use super::listener::{Accepted, Listener};
 

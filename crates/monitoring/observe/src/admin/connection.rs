@@ -20,8 +20,8 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{sleep, timeout};
 use tracing::debug;
 
-use super::AdminConfig;
 use super::access::HEALTH;
+use super::config::AdminConfig;
 use super::error::error;
 use super::head::{self, Head};
 use super::listener::Accepted;
