@@ -170,16 +170,24 @@ pub(crate) fn claim(dir: &Path) -> Result<File, StorageError> {
     }
 }
 
-/// Creates the directory with mode 0700. An existing directory keeps the mode that the operator chose.
+/// Durably creates the directory with mode 0700. An existing directory keeps the mode that the operator chose.
 pub(crate) fn make_private(dir: &Path) -> io::Result<()> {
     if fs::metadata(dir).is_ok_and(|found| found.is_dir()) {
         return Ok(());
     }
+    let missing: Vec<_> = dir.ancestors().take_while(|path| !path.exists()).collect();
+
     let mut builder = DirBuilder::new();
     builder.recursive(true);
     #[cfg(unix)]
     std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
-    builder.create(dir)
+    builder.create(dir)?;
+
+    // A power cut may otherwise lose the new directory, with all the files that were synced in it.
+    for created in missing {
+        let _parent_may_be_unreadable = atomic_file::sync_parent(created);
+    }
+    Ok(())
 }
 
 /// Tries to lock a file; `false` if it is already locked. The lock is released even if the process crashes.
