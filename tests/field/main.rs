@@ -4,6 +4,7 @@
 mod c_library;
 mod kernel;
 
+mod disk;
 mod log;
 mod network;
 mod operator;

@@ -28,6 +28,8 @@ pub(crate) struct Host {
     /// The node of a daemon embeds no client. Its program connects over the network, this long after the start.
     pub(crate) client_after: Option<Duration>,
     pub(crate) is_relay: bool,
+    /// In a realm with a store, the other hosts never take a replica.
+    pub(crate) offers_replica: bool,
     pub(crate) wall_clock_error_ms: i64,
     /// The hosts whose messages this host's program reads.
     pub(crate) sources: Vec<HostId>,
@@ -46,8 +48,18 @@ pub(crate) struct Plan {
     pub(crate) large_values: usize,
     /// Whether the programs only publish and call, and do nothing that concerns all nodes.
     pub(crate) has_light_traffic: bool,
-    /// Whether the programs do nothing but run their nodes. Such a story cannot end with `Realm::finish`.
+    /// Whether the programs do nothing but run their nodes, and use the store if there is one.
     pub(crate) is_idle: bool,
+    pub(crate) store: Option<Store>,
+}
+
+/// Each program declares the same stream, and publishes to it.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Store {
+    /// No program declares the stream before this time.
+    pub(crate) declared_from: Duration,
+    /// Whether the nodes have `store.expected = true` when they start after the stream was created.
+    pub(crate) is_expected: bool,
 }
 
 impl Host {
@@ -60,6 +72,7 @@ impl Host {
             is_daemon: false,
             client_after: None,
             is_relay: false,
+            offers_replica: false,
             wall_clock_error_ms: 0,
             sources: Vec::new(),
             steered_by: None,
@@ -81,6 +94,7 @@ impl Plan {
             large_values: 0,
             has_light_traffic: false,
             is_idle: false,
+            store: None,
         }
     }
 
@@ -145,6 +159,7 @@ impl Plan {
             large_values: 0,
             has_light_traffic: false,
             is_idle: false,
+            store: None,
         };
 
         while plan.hosts.len() < count {
@@ -164,6 +179,25 @@ impl Plan {
 
         plan.hosts.truncate(count);
         plan
+    }
+
+    pub(crate) fn add_store(&mut self, store: Store, replicas: impl IntoIterator<Item = HostId>) {
+        self.store = Some(store);
+
+        for host in replicas {
+            self.hosts[host].offers_replica = true;
+            self.hosts[host].has_data_dir = true;
+        }
+    }
+
+    /// The hosts that offer a replica.
+    pub(crate) fn replicas(&self) -> impl Iterator<Item = HostId> + use<'_> {
+        (0..self.hosts.len()).filter(|host| self.hosts[*host].offers_replica)
+    }
+
+    /// Whether this host has the address of another node. The invites name no hosts.
+    pub(crate) fn names_another_node(&self, host: HostId) -> bool {
+        self.bootstrap.iter().any(|seed| *seed != host)
     }
 
     /// Whether no link loses packets or is thin, so that nothing may go wrong without a fault.
@@ -201,6 +235,9 @@ impl fmt::Display for Plan {
         }
         if self.large_values > 0 {
             write!(f, ", {} large values", self.large_values)?;
+        }
+        if self.store.is_some() {
+            write!(f, ", a store on {} of them", self.replicas().count())?;
         }
         Ok(())
     }

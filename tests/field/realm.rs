@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
-use sinew_node::{Secret, Settings};
+use sinew_node::{Offer, Secret, Settings};
 use tokio::sync::mpsc;
 
+use crate::disk;
 use crate::kernel::clock::now;
 use crate::kernel::{self, ProcessId, home_of, host_name};
 use crate::log::note;
@@ -23,6 +24,9 @@ const START_INTERVAL: Duration = Duration::from_millis(500);
 
 /// No drain and no call takes longer.
 const LONGEST_ENDING: Duration = Duration::from_secs(45);
+
+/// How long a sync takes in a realm with a store. An acknowledgement that does not wait for it arrives earlier.
+const SYNC_TIME: Duration = Duration::from_millis(10);
 
 #[derive(Debug, Clone)]
 struct Process {
@@ -50,6 +54,9 @@ impl Realm {
         for (id, host) in plan.hosts.iter().enumerate() {
             world.add_host(host.site, host.link);
             kernel::with(|kernel| kernel.hosts[id].wall_clock_error_ms = host.wall_clock_error_ms);
+            if plan.store.is_some() {
+                kernel::with(|kernel| kernel.hosts[id].sync_time = SYNC_TIME);
+            }
             note(format_args!("{} is {host:?}", host_name(id)));
         }
 
@@ -89,8 +96,12 @@ impl Realm {
         self.await_exit(host);
         note(format_args!("{} starts", host_name(host)));
 
+        if truth().runs.iter().all(|run| run.host != host || run.is_erased) {
+            rules::store::record_empty_start(&mut truth(), host);
+        }
+
         let run = truth().runs.len();
-        truth().runs.push(Run { host, ..Run::default() });
+        truth().runs.push(Run { host, started: now(), ..Run::default() });
         truth().runs_by_host.entry(host).or_default().push(run);
 
         let settings = self.settings(host, run).expect("the settings are valid");
@@ -109,6 +120,16 @@ impl Realm {
     pub(crate) fn cut_power(&mut self, host: HostId) {
         self.end(host, "loses power");
         self.world.cut_power(host);
+    }
+
+    /// Cuts the power, and gives the host an empty disk. Its next node has a new key.
+    pub(crate) fn erase_disk(&mut self, host: HostId) {
+        self.cut_power(host);
+        rules::store::check_disk(&mut truth(), host);
+
+        note(format_args!("{} gets an empty disk", host_name(host)));
+        disk::erase(&home_of(host)).expect("the host's files can be deleted");
+        truth().runs.iter_mut().filter(|run| run.host == host).for_each(|run| run.is_erased = true);
     }
 
     /// Lets the program close its client and its node.
@@ -211,7 +232,12 @@ impl Realm {
         }
 
         truth().phase = Phase::Ending;
-        self.run_for(LONGEST_ENDING);
+        if !self.plan.is_idle {
+            self.run_for(LONGEST_ENDING);
+        }
+        if self.plan.store.is_some() {
+            self.check_store();
+        }
         rules::messages::check_accounts(&truth());
         rules::calls::check_executions(&truth());
         rules::calls::check_calls_to_all(&truth());
@@ -220,6 +246,21 @@ impl Realm {
             let traffic = kernel::with(|kernel| kernel.network.ports[host].traffic.clone());
             note(format_args!("{} has sent and received {traffic:?}", host_name(host)));
         }
+    }
+
+    fn check_store(&mut self) {
+        // A message that is acknowledged from now on may come after the end of the reading.
+        let messages = truth().stream.messages.clone();
+        self.run_on(0, program::read_stream);
+
+        let deadline = now() + LONGEST_ENDING;
+        while truth().stream.read.is_none() && now() < deadline {
+            self.run_for(Duration::from_millis(100));
+        }
+
+        rules::store::check_stored(&truth(), &messages);
+        (0..self.plan.hosts.len()).for_each(|host| rules::store::check_disk(&mut truth(), host));
+        assert!(truth().stream.created.is_none() || truth().stream.first_log.is_some(), "no disk shows the store");
     }
 
     /// The host's process, unless it has ended or is draining.
@@ -256,6 +297,11 @@ impl Realm {
         let mut settings = Settings::embedded(&format!("run{run}"));
         settings.data_dir = host.has_data_dir.then(|| home_of(id).join("data"));
         settings.mesh.relay_server = host.is_relay;
+
+        if let Some(store) = self.plan.store {
+            settings.store_replica = if host.offers_replica { Offer::Auto } else { Offer::Never };
+            settings.store_expected = (store.is_expected && truth().stream.created.is_some()).then_some(true);
+        }
 
         if host.client_after.is_some() {
             settings.listen = None;

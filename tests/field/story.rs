@@ -8,12 +8,15 @@ use rand::{RngExt, SeedableRng};
 
 use crate::kernel::clock::now;
 use crate::network::{HostId, Link};
-use crate::plan::Plan;
+use crate::plan::{Plan, Store};
 use crate::realm::Realm;
 use crate::runner::{describe, variable};
 
-/// An outage of hours takes too much CPU time in a larger realm, which gets one of 20 minutes.
+/// An outage of hours takes too much CPU time in a larger realm or with a store, which get one of 20 minutes.
 const MOST_NODES_FOR_HOURS: usize = 6;
+
+/// A store needs about as much CPU time as all else, so only small realms get one.
+const MOST_NODES_WITH_STORE: usize = 8;
 
 /// Adds the steps of an event to a story, and returns how many seconds the event takes.
 type Event = fn(&mut Story) -> f64;
@@ -35,6 +38,9 @@ const EVENTS: &[(&str, Event)] = &[
     ("revoke", Story::revoke),
 ];
 
+/// Each story with a store may have one of these too.
+const STORE_EVENTS: &[(&str, Event)] = &[("empty-disk", Story::empty_disk), ("blackout", Story::blackout)];
+
 type Step = Box<dyn FnOnce(&mut Realm)>;
 
 struct Story {
@@ -54,7 +60,8 @@ pub(crate) fn play(seed: u64) {
     let mut plan = Plan::random(&mut random);
     choose_relays(&mut plan, &mut SmallRng::seed_from_u64(!seed));
     choose_far_link(&mut plan, &mut SmallRng::seed_from_u64(seed.rotate_left(32) ^ 1));
-    let events = choose_events(&mut random);
+    let mut events = choose_events(&mut random);
+    choose_store(&mut plan, &mut events, &mut SmallRng::seed_from_u64(seed.rotate_left(32) ^ 2));
     describe(format_args!("{plan}: {}", events.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(", ")));
 
     let count = plan.hosts.len();
@@ -97,6 +104,25 @@ fn choose_far_link(plan: &mut Plan, random: &mut SmallRng) {
 
     if is_possible && robot.link.bits_per_second < 1_000_000 && random.random_bool(0.33) {
         robot.link = Link { delay: Duration::from_millis(300), ..Link::radio(64) };
+    }
+}
+
+/// Half of the small realms with seeds have a store, on one host or on three. The robot has no replica.
+fn choose_store(plan: &mut Plan, events: &mut Vec<(&'static str, Event)>, random: &mut SmallRng) {
+    let count = plan.hosts.len();
+    if count > MOST_NODES_WITH_STORE || plan.bootstrap.is_empty() || random.random_bool(0.5) {
+        return;
+    }
+
+    // Every third stream is declared during the faults.
+    let declared_from = Duration::from_secs(if random.random_bool(0.33) { random.random_range(60..120) } else { 0 });
+    let new_devices = events.iter().filter(|(name, _)| *name == "new-device").count();
+    let replicas = if count > 3 + new_devices && random.random_bool(0.7) { 3 } else { 1 };
+    plan.add_store(Store { declared_from, is_expected: random.random_bool(0.3) }, 0..replicas);
+
+    if declared_from.is_zero() {
+        let event = *STORE_EVENTS.choose(random).expect("is not empty");
+        events.insert(random.random_range(0..=events.len()), event);
     }
 }
 
@@ -258,8 +284,8 @@ impl Story {
 
     /// A partition, or a host that is off, for longer than any timer of a node.
     fn outage(&mut self) -> f64 {
-        let length =
-            if self.plan.hosts.len() <= MOST_NODES_FOR_HOURS { self.seconds(1_200.0, 10_800.0) } else { 1_200.0 };
+        let may_take_hours = self.plan.hosts.len() <= MOST_NODES_FOR_HOURS && self.plan.store.is_none();
+        let length = if may_take_hours { self.seconds(1_200.0, 10_800.0) } else { 1_200.0 };
         if self.random.random_bool(0.7) {
             return self.split(length);
         }
@@ -277,10 +303,39 @@ impl Story {
         30.0
     }
 
-    /// The realm loses at most one device, and keeps its bootstrap hosts and two members.
+    /// All hosts lose power at once.
+    fn blackout(&mut self) -> f64 {
+        let length = self.seconds(1.0, 60.0);
+
+        for host in self.hosts().collect::<Vec<_>>() {
+            let start = self.seconds(0.1, length);
+            self.at(0.0, move |realm| realm.cut_power(host));
+            self.at(start, move |realm| realm.start(host));
+        }
+        length
+    }
+
+    /// A host returns with an empty disk, and is cut off at first. The store can spare its replica.
+    fn empty_disk(&mut self) -> f64 {
+        let host = self.host();
+        let is_only_replica = self.plan.replicas().eq([host]);
+        let host = if is_only_replica { host + 1 } else { host };
+        let length = self.seconds(1.0, 120.0);
+
+        self.at(0.0, move |realm| {
+            realm.erase_disk(host);
+            realm.partition(&[host]);
+            realm.start(host);
+        });
+        self.at(length, Realm::heal);
+        length
+    }
+
+    /// The realm loses at most one device, and keeps its bootstrap hosts, its replicas and two members.
     fn revoke(&mut self) -> f64 {
         let hosts: Vec<_> = self.hosts().collect();
-        let device = hosts.iter().copied().skip(self.plan.bootstrap.len().max(2)).choose(&mut self.random);
+        let kept = self.plan.bootstrap.len().max(self.plan.replicas().count()).max(2);
+        let device = hosts.iter().copied().skip(kept).choose(&mut self.random);
 
         if let Some(device) = device.filter(|_| !std::mem::replace(&mut self.has_revoked, true)) {
             let through = self.random.random_range(0..2);

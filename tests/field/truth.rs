@@ -43,6 +43,7 @@ pub(crate) fn begin(plan: Plan) {
         calls: Vec::new(),
         calls_to_all: Vec::new(),
         acked: Vec::new(),
+        stream: Stream::default(),
     });
 }
 
@@ -77,16 +78,20 @@ pub(crate) struct Truth {
     pub(crate) calls: Vec<Call>,
     pub(crate) calls_to_all: Vec<CallToAll>,
     pub(crate) acked: Vec<Acked>,
+    pub(crate) stream: Stream,
 }
 
 /// One program, from its start until it ends or begins to drain.
 #[derive(Debug, Default)]
 pub(crate) struct Run {
     pub(crate) host: HostId,
+    pub(crate) started: Duration,
     /// By its host's wall clock. No record of its node has an earlier epoch.
     pub(crate) started_ms: u64,
     pub(crate) key: Option<PeerId>,
     pub(crate) ended: Option<Duration>,
+    /// Whether its host's disk was erased after it.
+    pub(crate) is_erased: bool,
     /// When its last freeze has ended, or `Duration::MAX` while it is frozen.
     pub(crate) thawed: Option<Duration>,
     pub(crate) serving_since: Option<Duration>,
@@ -109,6 +114,8 @@ pub(crate) struct Run {
     pub(crate) commands: usize,
     /// When it has begun the last call that has succeeded.
     pub(crate) last_good_call: Option<Duration>,
+    /// When it has begun the last durable publish that has succeeded.
+    pub(crate) last_stored: Option<Duration>,
 
     pub(crate) are_values_complete: bool,
     /// When that last changed.
@@ -169,6 +176,48 @@ pub(crate) struct Acked {
     pub(crate) readers: u64,
     /// How many subscribers have confirmed it, by its report.
     pub(crate) delivered: u64,
+}
+
+/// The one stream of a realm with a store.
+#[derive(Debug, Default)]
+pub(crate) struct Stream {
+    /// When the first program was told that it exists.
+    pub(crate) created: Option<Duration>,
+    /// The hosts whose nodes may acknowledge messages without storing them, according to the manual.
+    pub(crate) excepted: BTreeSet<HostId>,
+    /// The payload of a message is its position here.
+    pub(crate) messages: Vec<StoredMessage>,
+    /// The messages that it has at the end, or why they cannot be read.
+    pub(crate) read: Option<Result<BTreeSet<usize>, String>>,
+    /// The id of the first log that was seen on a disk, and the host of that disk.
+    pub(crate) first_log: Option<(u64, HostId)>,
+}
+
+/// A message on one of the stream's topics.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct StoredMessage {
+    pub(crate) run: RunId,
+    pub(crate) level: Level,
+    pub(crate) sent: Duration,
+    /// Whether the stream existed when the message was sent, and the publisher's host was not excepted.
+    pub(crate) is_stored_topic: bool,
+    pub(crate) is_acknowledged: bool,
+}
+
+/// How a publisher asks for an acknowledgement.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Level {
+    Acked,
+    /// The level `fire`, and then a flush.
+    Flushed,
+    Durable,
+}
+
+impl StoredMessage {
+    /// Whether the stream must have it. A durable publish is answered with a sequence number, so it has no exceptions.
+    pub(crate) fn is_owed(&self) -> bool {
+        self.is_acknowledged && (self.is_stored_topic || self.level == Level::Durable)
+    }
 }
 
 impl Run {

@@ -9,6 +9,7 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinHandle;
 
 use crate::c_library::threads;
+use crate::disk;
 use crate::kernel::{self, ProcessId, clock};
 use crate::network::{HostId, Link, NatKind, SiteId};
 
@@ -72,7 +73,7 @@ impl World {
         as_process(id, || process.runtime.shutdown_background());
     }
 
-    /// Ends all processes of a host, which then answers nothing.
+    /// Ends all processes of a host, which then answers nothing. Its disk loses what was not synced.
     pub(crate) fn cut_power(&mut self, host: HostId) {
         kernel::with(|kernel| kernel.hosts[host].has_power = false);
 
@@ -81,6 +82,7 @@ impl World {
             self.kill(id);
         }
         kernel::with(|kernel| kernel.forget_connections(host));
+        disk::cut_power(&kernel::home_of(host)).expect("the host's files can be replaced");
     }
 
     pub(crate) fn run_for(&mut self, duration: Duration) {
@@ -101,7 +103,9 @@ impl World {
 fn as_process<T>(id: ProcessId, work: impl FnOnce() -> T) -> T {
     kernel::with(|kernel| kernel.switch_to(Some(id)));
     let result = work();
-    threads::run_ready(id);
+    if let Some(timeout) = threads::run_ready(id) {
+        kernel::with(|kernel| kernel.wake_at(id, timeout));
+    }
 
     kernel::with(|kernel| kernel.switch_to(None));
     result

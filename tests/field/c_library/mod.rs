@@ -36,6 +36,7 @@ macro_rules! real {
 }
 
 mod descriptors;
+mod files;
 mod machine;
 mod sockets;
 pub(crate) mod threads;

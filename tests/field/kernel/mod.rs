@@ -79,6 +79,8 @@ pub(crate) struct Host {
     /// A host without power answers nothing, not even that a port is closed.
     pub(crate) has_power: bool,
     pub(crate) wall_clock_error_ms: i64,
+    /// How long its disk needs for a sync.
+    pub(crate) sync_time: Duration,
 }
 
 /// The time of an event, and a number that orders the events of one moment.
@@ -124,6 +126,7 @@ impl Kernel {
             home: text(home_of(host).display().to_string()),
             has_power: true,
             wall_clock_error_ms: 0,
+            sync_time: Duration::ZERO,
         });
         host
     }
@@ -139,6 +142,10 @@ impl Kernel {
 
     pub(crate) fn home(&self) -> &CStr {
         self.current_host().map_or(c"/nonexistent", |host| &self.hosts[host].home)
+    }
+
+    pub(crate) fn sync_time(&self) -> Duration {
+        self.current_host().map_or(Duration::ZERO, |host| self.hosts[host].sync_time)
     }
 
     pub(crate) fn fill_randomly(&mut self, buffer: &mut [u8]) {

@@ -29,6 +29,7 @@ pub(super) struct Process {
     monotonic_lead: Duration,
     alarm: Option<EventKey>,
     is_frozen: bool,
+    is_killed: bool,
     polls: u32,
 }
 
@@ -36,15 +37,22 @@ impl Process {
     /// Returns whether the process can run.
     pub(super) const fn wake_up(&mut self) -> bool {
         self.alarm = None;
-        !self.is_frozen
+        !self.is_frozen && !self.is_killed
     }
 }
 
 impl Kernel {
     pub(crate) fn add_process(&mut self, host: HostId) -> ProcessId {
         let monotonic_lead = Duration::from_micros(self.random.random_range(0..1_000_000_000));
-        let process =
-            Process { host, changed: BTreeSet::new(), monotonic_lead, alarm: None, is_frozen: false, polls: 0 };
+        let process = Process {
+            host,
+            changed: BTreeSet::new(),
+            monotonic_lead,
+            alarm: None,
+            is_frozen: false,
+            is_killed: false,
+            polls: 0,
+        };
 
         self.processes.push(process);
         self.processes.len() - 1
@@ -58,6 +66,15 @@ impl Kernel {
             Some(process) => clock::switch(self.hosts[process.host].wall_clock_error_ms, process.monotonic_lead),
             None => clock::switch(0, Duration::ZERO),
         }
+    }
+
+    pub(crate) const fn current_process(&self) -> Option<ProcessId> {
+        self.current
+    }
+
+    /// Whether the current process has been killed, and is only running its destructors.
+    pub(crate) fn is_killed(&self) -> bool {
+        self.current.is_some_and(|process| self.processes[process].is_killed)
     }
 
     /// The waker is called when the current process would wait.
@@ -82,7 +99,7 @@ impl Kernel {
 
     /// Closes all descriptors of a process. What its destructors try afterwards has no effect.
     pub(crate) fn kill(&mut self, process: ProcessId) {
-        self.processes[process].is_frozen = true;
+        self.processes[process].is_killed = true;
 
         let owned = self.descriptors.iter().filter(|(_, descriptor)| descriptor.process == process);
         for descriptor in owned.map(|(number, _)| *number).collect::<Vec<_>>() {
@@ -117,7 +134,7 @@ impl Kernel {
         self.wake_at(process, clock::now() + WAKE_UP);
     }
 
-    fn wake_at(&mut self, process: ProcessId, time: Duration) {
+    pub(crate) fn wake_at(&mut self, process: ProcessId, time: Duration) {
         let alarm = self.processes[process].alarm;
         if alarm.is_some_and(|(earlier, _)| earlier <= time) {
             return;

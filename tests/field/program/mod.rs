@@ -3,6 +3,7 @@
 mod calls;
 mod messages;
 mod presence;
+mod store;
 mod values;
 
 use std::sync::Arc;
@@ -17,6 +18,7 @@ use sinew_node::{Node, Settings};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{sleep, timeout};
 
+pub(crate) use self::store::read_stream;
 use crate::kernel::clock::now;
 use crate::kernel::host_name;
 use crate::network::HostId;
@@ -132,10 +134,24 @@ async fn watch_members<Never>(run: RunId, node: &Node, look: &Notify) -> Never {
 impl Program {
     /// Ends only if something fails that no fault of the network can explain.
     async fn work(self) -> Result<()> {
-        if truth().plan.is_idle {
-            return std::future::pending().await;
+        let mut parts = if truth().plan.is_idle { Vec::new() } else { self.live_parts() };
+
+        let store = truth().plan.store;
+        if let Some(store) = store {
+            parts.push(self.clone().declare_stream(store.declared_from).boxed());
+            parts.push(self.clone().publish_stored().boxed());
         }
 
+        // Each part has a task of its own, so that an event polls only the part that it concerns.
+        let mut tasks = tokio::task::JoinSet::from_iter(parts);
+        while let Some(ended) = tasks.join_next().await {
+            ended??;
+        }
+        std::future::pending().await
+    }
+
+    /// All that needs no store.
+    fn live_parts(&self) -> Vec<BoxFuture<'static, Result<()>>> {
         let host = truth().plan.hosts[self.host].clone();
         let mut parts = vec![
             self.clone().publish().boxed(),
@@ -155,13 +171,7 @@ impl Program {
             parts.extend([self.clone().read(source).boxed(), self.clone().confirm(source).boxed()]);
         }
         parts.extend(host.steered_by.map(|_| self.clone().obey().boxed()));
-
-        // Each part has a task of its own, so that an event polls only the part that it concerns.
-        let mut tasks = tokio::task::JoinSet::from_iter(parts);
-        while let Some(ended) = tasks.join_next().await {
-            ended??;
-        }
-        Ok(())
+        parts
     }
 }
 

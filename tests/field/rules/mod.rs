@@ -7,6 +7,7 @@ pub(crate) mod messages;
 pub(crate) mod paths;
 pub(crate) mod presence;
 pub(crate) mod recovery;
+pub(crate) mod store;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -37,12 +38,15 @@ pub(crate) enum Rule {
     TimeToLive,
     Executed,
     OnceEach,
+    Stored,
+    OneStore,
     Revoked,
     Undisturbed,
     BestPath,
     Rejoins,
     ValuesRecover,
     PresenceRecovers,
+    StoreRecovers,
     Quiet,
     Alive,
     CrashKnown,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::{Rule, broken, name, paths};
+use super::{Rule, broken, name, paths, store};
 use crate::kernel::clock::now;
 use crate::truth::{DELETED, Run, Truth};
 
@@ -18,7 +18,7 @@ const LIMIT_AFTER_LOST_KEY: Duration = Duration::from_secs(16 * 60);
 
 /// Returns whether there is nothing left to wait for: all is well, or the time for it has run out.
 pub(crate) fn has_ended(truth: &Truth, faults_ended: Duration) -> bool {
-    let is_lost_key = |run: &&Run| run.ended.is_some() && !truth.plan.hosts[run.host].has_data_dir;
+    let is_lost_key = |run: &&Run| run.is_erased || (run.ended.is_some() && !truth.plan.hosts[run.host].has_data_dir);
     let lost_keys = truth.runs.iter().filter(is_lost_key).count();
 
     // Keys that were lost together may be half of the realm.
@@ -34,6 +34,7 @@ pub(crate) fn has_ended(truth: &Truth, faults_ended: Duration) -> bool {
         (Rule::ValuesRecover, if may_lack_half { LIMIT_AFTER_LOST_KEY } else { limit }, incomplete_values(truth)),
         (Rule::PresenceRecovers, limit, wrong_presence(truth)),
         (Rule::PresenceRecovers, if lost_keys > 0 { LIMIT_AFTER_LOST_KEY } else { limit }, incomplete_presence(truth)),
+        (Rule::StoreRecovers, limit, store::unserved(truth, faults_ended)),
         (Rule::BestPath, paths::LIMIT, paths::worse_path(truth)),
     ];
 
@@ -60,7 +61,8 @@ fn stranger(truth: &Truth, faults_ended: Duration) -> Option<String> {
         if let Some(other) = run.peers.iter().find(|other| !truth.is_member(**other)) {
             return Some(format!("{host} lists a node of {} that is gone", name(truth, *other)));
         }
-        (run.last_good_call < Some(faults_ended)).then(|| format!("no call of {host} has succeeded"))
+        (!truth.plan.is_idle && run.last_good_call < Some(faults_ended))
+            .then(|| format!("no call of {host} has succeeded"))
     })
 }
 
@@ -80,7 +82,7 @@ fn wrong_values(truth: &Truth) -> Option<String> {
 }
 
 fn incomplete_values(truth: &Truth) -> Option<String> {
-    let (id, _) = truth.members().find(|(_, run)| !run.are_values_complete)?;
+    let (id, _) = truth.members().find(|(_, run)| !truth.plan.is_idle && !run.are_values_complete)?;
     Some(format!("the view of retained values on {} is incomplete", name(truth, id)))
 }
 
@@ -96,6 +98,6 @@ fn wrong_presence(truth: &Truth) -> Option<String> {
 }
 
 fn incomplete_presence(truth: &Truth) -> Option<String> {
-    let (id, _) = truth.members().find(|(_, run)| !run.is_presence_complete)?;
+    let (id, _) = truth.members().find(|(_, run)| !truth.plan.is_idle && !run.is_presence_complete)?;
     Some(format!("the view of presence on {} is incomplete", name(truth, id)))
 }

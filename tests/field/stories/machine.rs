@@ -1,5 +1,6 @@
 //! The simulated hosts and networks behave as real ones do.
 
+use std::fs::{self, File};
 use std::io::ErrorKind;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant, SystemTime};
@@ -214,5 +215,66 @@ fn a_blocking_thread_can_wait_for_its_runtime() {
             start.elapsed()
         });
         assert_eq!(waited.as_secs(), 60);
+    });
+}
+
+#[test]
+fn a_thread_waits_with_a_timeout_and_can_be_joined() {
+    scripted(|| {
+        let mut world = World::new();
+        let host = add_host(&mut world, None, Link::CABLE);
+
+        let waited = result_of(&mut world, host, async {
+            let start = Instant::now();
+            let thread = std::thread::spawn(|| {
+                std::thread::park_timeout(60 * SECOND);
+                parking_lot::Condvar::new().wait_for(&mut parking_lot::Mutex::new(()).lock(), 30 * SECOND)
+            });
+
+            assert!(tokio::task::spawn_blocking(|| thread.join()).await.unwrap().unwrap().timed_out());
+            start.elapsed()
+        });
+        assert_eq!(waited.as_secs(), 90);
+    });
+}
+
+#[test]
+fn a_power_cut_leaves_only_the_synced_bytes_under_the_synced_names() {
+    scripted(|| {
+        let mut world = World::new();
+        let host = add_host(&mut world, None, Link::CABLE);
+        kernel::with(|kernel| kernel.hosts[host].sync_time = SECOND);
+
+        let path = move |name| kernel::home_of(host).join(name);
+        let write = move |name, text| fs::write(path(name), text).unwrap();
+        let sync = move |name| File::open(path(name)).unwrap().sync_all();
+        let work = move || {
+            for name in ["changed", "deleted", "interrupted"] {
+                write(name, "old");
+                sync(name).unwrap();
+            }
+            write("unsynced", "new");
+            sync(".").unwrap();
+
+            write("changed", "new");
+            fs::remove_file(path("deleted")).unwrap();
+            write("unnamed", "new");
+            sync("unnamed").unwrap();
+
+            write("interrupted", "new");
+            sync("interrupted").unwrap_err();
+        };
+
+        world.spawn(host, async move { tokio::task::spawn_blocking(work).await.unwrap() });
+        world.run_for(5 * SECOND + SECOND / 2);
+        assert_eq!(fs::read_to_string(path("interrupted")).unwrap(), "new");
+
+        // What has survived one power cut survives the next.
+        for _ in 0..2 {
+            world.cut_power(host);
+            let texts = ["changed", "deleted", "interrupted", "unsynced", "unnamed"]
+                .map(|name| fs::read_to_string(path(name)).unwrap_or_else(|_| "missing".to_owned()));
+            assert_eq!(texts, ["old", "old", "old", "", "missing"]);
+        }
     });
 }

@@ -11,5 +11,6 @@ mod paths;
 mod seeds;
 mod slow_neighbour;
 mod steering;
+mod store;
 mod thin;
 mod visitors;

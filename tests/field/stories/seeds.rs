@@ -6,7 +6,7 @@ use crate::runner::{play_if_asked, play_seeds, run, scripted};
 use crate::size::size;
 use crate::story;
 
-/// These seeds have small realms, and stories without a known fault.
+/// These seeds have small realms, and stories without a known fault. The first has a store.
 const QUICK: &[u64] = &[72, 27];
 const FULL: &[u64] = &[72, 27, 10, 40, 44, 51, 53];
 
