@@ -9,20 +9,18 @@ from typing import Any
 
 from . import _codec, _marks, _native, _pulse, _rows, _signals, _trace
 from ._attempt import Attempt
+from ._causes import with_cause
 from ._executing import Threads, until_ended
 from ._hooks import Hook, around, is_function
 from ._log import log
 from ._session import Session
 from ._waiting import ASYNCIO, Closing, in_turns, start_task
-from .errors import ConnectError, Denied, Error, GiveUp, Retry
+from .errors import ConnectError, Denied, GiveUp, Retry
 from .options import RunOptions, WorkOptions
 from .records import StoredMessage
 
 # A thread cannot be ended at its time limit. With this many left over, jobs go back to other workers.
 _MAX_OVERDUE_THREADS = 100
-
-# The store does not count an attempt whose reason has these words of its refusal.
-_DISKS_FULL = "the disks of the replicas are full"
 
 
 def ungrouped(error: BaseException) -> BaseException:
@@ -39,20 +37,7 @@ def reason_of(error: BaseException) -> str:
         text = str(error) or text
     elif frames := traceback.extract_tb(error.__traceback__, limit=-1):
         text += f" ({frames[0].filename}:{frames[0].lineno})"
-    if _DISKS_FULL not in text and _is_due_to_full_disks(error):
-        text = f"{_DISKS_FULL}: {text}"
-    return text.encode(errors="replace").decode()
-
-
-def _is_due_to_full_disks(error: BaseException | None) -> bool:
-    """A handler may have wrapped the store's refusal in an error of its own."""
-    seen: set[int] = set()
-    while error is not None and id(error) not in seen:
-        if isinstance(error, Error) and _DISKS_FULL in str(error):
-            return True
-        seen.add(id(error))
-        error = error.__cause__ or error.__context__
-    return False
+    return with_cause(text, error).encode(errors="replace").decode()
 
 
 def _reader(kind: Any) -> Callable[[Attempt], Any]:

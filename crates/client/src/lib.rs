@@ -258,8 +258,8 @@ pub use sinew_wire::call::MissingNodes;
 pub use sinew_wire::call::Strategy;
 pub use sinew_wire::view::Presence;
 pub use sinew_wire::{
-    CachePolicy, DecodeError, HeaderIter, Headers, Limit, OverQuota, PeerId, Policy, ProviderHealth, Quota, Refusal,
-    RefusedRun, ServiceInstance, ServiceSummaryRow,
+    CachePolicy, Cause, DecodeError, HeaderIter, Headers, Limit, OverQuota, PeerId, Policy, ProviderHealth, Quota,
+    Refusal, RefusedRun, ServiceInstance, ServiceSummaryRow,
 };
 
 /// Connects to a node with the defaults of [`Client::builder`]. `servers` is one URL, or several separated by commas,

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use sinew_link::{Address, AddressError};
-use sinew_wire::NodeAddresses;
+use sinew_wire::{Cause, NodeAddresses};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -151,7 +151,9 @@ impl Servers {
         let has_only_own = self.is_one_node || (self.list.len() == 1 && self.list.iter().all(is_own));
 
         match error {
-            ConnectError::Refused { server, refusal } if has_only_own && refusal.is_node_expelled() => {
+            ConnectError::Refused { server, refusal }
+                if has_only_own && refusal.cause() == Some(Cause::NodeExpelled) =>
+            {
                 let reason = "this program's node was expelled from the realm; it needs a new invite: sinew invite";
                 ConnectError::Refused { server, refusal: sinew_wire::Refusal::Denied(reason.to_owned()) }
             }

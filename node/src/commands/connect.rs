@@ -11,6 +11,7 @@ use sinew_client::{
 };
 use sinew_link::DialError;
 use sinew_node::Address;
+use sinew_wire::cause::{Cause, without_advice};
 use tokio::time::timeout;
 
 use super::hints::Port;
@@ -63,6 +64,7 @@ fn explained(error: ConnectError, common: &Common) -> anyhow::Error {
         Address::Quic { port, .. } | Address::Tls { port, .. } => Port::Clients.instead_of(*port),
         _ => None,
     };
+    let cause = error.refusal().and_then(Refusal::cause);
     let hint = match (&error, &common.identity) {
         (ConnectError::Dial(DialError::TimedOut { .. }) | ConnectError::Timeout { .. }, None)
             if common.named_servers().is_empty() =>
@@ -75,13 +77,13 @@ fn explained(error: ConnectError, common: &Common) -> anyhow::Error {
         (ConnectError::Refused { refusal: Refusal::Realm(_), .. }, _) => {
             Some("add --realm NAME, or --identity with a file from `sinew grant`".to_owned())
         }
-        (_, None) if error.is_denied() && sinew_access::Refusal::is_unknown_key(&error.to_string()) => {
+        (_, None) if cause == Some(Cause::UnknownKey) => {
             // The node suggests admitting this key, but it exists only for this run.
             let text = error.to_string();
-            let cause = sinew_access::Refusal::cause_in(&text);
-            return failure(Code::Denied, format!("{cause}; add --identity with a file from `sinew grant`"));
+            let reason = without_advice(&text);
+            return failure(Code::Denied, format!("{reason}; add --identity with a file from `sinew grant`"));
         }
-        _ if error.to_string().contains(&sinew_access::Refusal::WrongLogin.to_string()) => {
+        _ if cause == Some(Cause::WrongLogin) => {
             Some("the operator makes or replaces a password with `sinew grant NAME --secret`".to_owned())
         }
         (ConnectError::Refused { .. }, _) => None,

@@ -1,6 +1,6 @@
 //! Why a client or node is not admitted.
 
-use sinew_wire::PeerId;
+use sinew_wire::{PeerId, cause};
 
 use crate::text::Timestamp;
 
@@ -20,7 +20,7 @@ pub enum Refusal {
     )]
     OnlyUnixSocket,
     /// The node that was asked is itself revoked.
-    #[error("{}", sinew_wire::NODE_EXPELLED)]
+    #[error("{}", cause::NODE_EXPELLED)]
     NodeExpelled,
     /// The node's record does not say that it enforces the realm's list.
     #[error("this node does not enforce the access list; run on its host: sinew realm join INVITE")]
@@ -29,7 +29,7 @@ pub enum Refusal {
     #[error("this identity is revoked permanently; the operator can create a new one: sinew grant NAME")]
     Revoked,
     /// The client has neither a line nor a certificate.
-    #[error("the realm does not know this key; the operator can admit it: sinew grant NAME --peer {0}")]
+    #[error("{}; the operator can admit it: sinew grant NAME --peer {}", cause::UNKNOWN_KEY, .0)]
     UnknownKey(PeerId),
     /// The node has neither a line nor a certificate.
     #[error("this key is not a node of the realm; the operator can invite it: sinew invite")]
@@ -38,7 +38,7 @@ pub enum Refusal {
     #[error("the list has no client with this name")]
     UnknownName,
     /// The secret or nkey is missing or wrong. Does not reveal whether the name exists.
-    #[error("the login is missing or wrong")]
+    #[error("{}", cause::WRONG_LOGIN)]
     WrongLogin,
     /// The login has a new password or key, and the operator has ended this one.
     #[error("this password or key has been replaced; use the new one")]
@@ -104,25 +104,12 @@ impl Refusal {
     }
 }
 
-/// Refusals travel as text, also between releases. These functions are the only ones that read it.
-impl Refusal {
-    /// The cause in the text of a refusal, without the advice that follows it.
-    pub fn cause_in(text: &str) -> &str {
-        text.split_once("; ").map_or(text, |(cause, _)| cause)
-    }
-
-    /// Whether `text` reports [`Refusal::UnknownKey`].
-    pub fn is_unknown_key(text: &str) -> bool {
-        text.contains("the realm does not know this key")
-    }
-}
-
 /// The SDK gives up at `Denied` and retries after `Unavailable`.
 impl From<Refusal> for sinew_wire::Refusal {
     fn from(refusal: Refusal) -> Self {
         match refusal {
             Refusal::Revoked => Self::Denied(refusal.to_string()),
-            _ => Self::Unavailable(format!("{}{refusal}", sinew_wire::ACCESS_PREFIX)),
+            _ => Self::not_admitted(refusal),
         }
     }
 }

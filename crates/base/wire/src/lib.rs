@@ -23,6 +23,7 @@
 
 mod bits;
 pub mod call;
+pub mod cause;
 pub mod channel;
 pub mod codec;
 mod control;
@@ -67,6 +68,7 @@ mod trace;
 pub mod ttl;
 pub mod view;
 
+pub use cause::Cause;
 pub use control::Control;
 pub use error::DecodeError;
 pub use features::Features;
@@ -148,9 +150,3 @@ pub const MAX_VARY: usize = 8;
 
 /// Longest text in a [`Refusal`], in bytes. Longer texts are truncated when sent.
 pub const MAX_TEXT: usize = 1024;
-
-/// The prefix of the text in a [`Refusal::Unavailable`], if the access list does not admit the client at present.
-pub const ACCESS_PREFIX: &str = "access: ";
-
-/// What a revoked node tells its clients, after [`ACCESS_PREFIX`]. Clients of every release rely on these words.
-pub const NODE_EXPELLED: &str = "this node was expelled from the realm; connect to another one";

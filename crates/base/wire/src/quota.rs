@@ -2,9 +2,6 @@
 
 use std::fmt;
 
-use crate::refusal::Refusal;
-use crate::stream::Rejection;
-
 /// What the access list can limit for each login.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
@@ -56,14 +53,6 @@ impl Quota {
             _ => Ok(()),
         }
     }
-
-    const fn unit(self) -> &'static str {
-        match self {
-            Self::Rate => " bytes a second",
-            Self::Stored => " bytes, counted by keep-bytes (max_bytes), which each of its streams needs",
-            _ => "",
-        }
-    }
 }
 
 impl fmt::Display for Quota {
@@ -72,47 +61,11 @@ impl fmt::Display for Quota {
     }
 }
 
-/// A login has reached a quota. [`Refusal::quota`] and [`Rejection::quota`] find it in an error.
-// It travels as text, which clients of every release can show. Never change the text up to the number.
+/// A login has reached a quota. [`crate::Refusal::quota`] and [`crate::stream::Rejection::quota`] find it in an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("quota {quota} of this login reached: at most {allowed}{}", .quota.unit())]
 pub struct OverQuota {
     /// Which quota.
     pub quota: Quota,
     /// Its value.
     pub allowed: u64,
-}
-
-impl OverQuota {
-    fn parse(text: &str) -> Option<Self> {
-        let (name, rest) = text.strip_prefix("quota ")?.split_once(" of this login reached: at most ")?;
-        Some(Self { quota: Quota::named(name)?, allowed: rest.split(' ').next()?.parse().ok()? })
-    }
-}
-
-/// Not a denial, after which a client would never connect again.
-impl From<OverQuota> for Refusal {
-    fn from(over: OverQuota) -> Self {
-        Self::Unavailable(over.to_string())
-    }
-}
-
-impl From<OverQuota> for Rejection {
-    fn from(over: OverQuota) -> Self {
-        Self::Denied(over.to_string())
-    }
-}
-
-impl Refusal {
-    /// The quota that has caused it, if any.
-    pub fn quota(&self) -> Option<OverQuota> {
-        if let Self::Unavailable(text) = self { OverQuota::parse(text) } else { None }
-    }
-}
-
-impl Rejection {
-    /// The quota that has caused it, if any.
-    pub fn quota(&self) -> Option<OverQuota> {
-        if let Self::Denied(text) = self { OverQuota::parse(text) } else { None }
-    }
 }

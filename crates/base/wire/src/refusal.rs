@@ -57,30 +57,9 @@ pub enum Refusal {
     #[error("replaced by another link")]
     Replaced,
     /// The node does not serve this kind of request.
-    #[error("{}{}", unavailable_label(.0), .0)]
+    // A refusal by access control carries its own label.
+    #[error("{}{}", if self.is_not_admitted() { "" } else { "not available: " }, .0)]
     Unavailable(#[serde(serialize_with = "short")] String),
-}
-
-impl Refusal {
-    /// Whether the access list does not admit the client at present. A later list may.
-    pub fn is_not_admitted(&self) -> bool {
-        matches!(self, Self::Unavailable(text) if is_from_access_control(text))
-    }
-
-    /// Whether the node is revoked itself, and so will never admit a client again.
-    pub fn is_node_expelled(&self) -> bool {
-        matches!(self, Self::Unavailable(text) if text.strip_prefix(crate::ACCESS_PREFIX) == Some(crate::NODE_EXPELLED))
-    }
-}
-
-/// A variant of its own would be unknown to older clients, so the start of the text says it.
-fn is_from_access_control(text: &str) -> bool {
-    text.starts_with(crate::ACCESS_PREFIX)
-}
-
-/// A refusal by access control carries its own label.
-fn unavailable_label(text: &str) -> &'static str {
-    if is_from_access_control(text) { "" } else { "not available: " }
 }
 
 /// The refusal to send for a frame that cannot be decoded.

@@ -22,8 +22,6 @@ use crate::state::{LinkPhase, Shared, State};
 /// How often the timers of open writes are checked.
 const TICK: Duration = Duration::from_millis(10);
 
-pub(super) const SLOW_LINK: &str = "the link to the node is too slow, and a response is still arriving";
-
 /// A response with its entries.
 pub(super) type Answer = Result<(Response, Bytes), StreamError>;
 
@@ -49,7 +47,7 @@ impl Shared {
 
         answer.unwrap_or_else(|_| {
             let is_slow = problem == NO_ANSWER && self.arriving().is_some();
-            Err(Rejection::Unavailable(if is_slow { SLOW_LINK.to_owned() } else { problem }).into())
+            Err(if is_slow { Rejection::slow_link() } else { Rejection::Unavailable(problem) }.into())
         })
     }
 

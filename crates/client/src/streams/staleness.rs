@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use sinew_wire::Cause;
 use sinew_wire::stream::{CopyHealth, LEADER_WAIT, Rejection, Request, Response};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::error::StreamError;
-use super::requests::SLOW_LINK;
 use crate::state::Shared;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -34,7 +34,7 @@ pub(super) fn next_change(shared: &Arc<Shared>, stream: &str, is_stale: bool) ->
                 }
                 Ok(_) if is_stale => return,
                 // The answer waits behind a page, which says nothing about the leader.
-                Err(StreamError::Rejected(Rejection::Unavailable(problem))) if problem == SLOW_LINK => {}
+                Err(StreamError::Rejected(rejection)) if rejection.cause() == Some(Cause::SlowLink) => {}
                 Err(StreamError::Rejected(Rejection::Unavailable(_))) if !is_stale => return,
                 Ok(_) | Err(StreamError::Rejected(Rejection::Unavailable(_))) => {}
                 // The reader's fetch reports other errors.

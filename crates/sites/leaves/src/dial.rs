@@ -12,7 +12,7 @@ use sinew_link::{Address, DialError, Dialer, Identity, Link, LinkConfig};
 use sinew_peers::UPLINK_CHANNEL;
 use sinew_uplink::Filters;
 use sinew_uplink::message::{FEATURES, Hello, Succession, Violation, Welcome, check_features, decode, encode};
-use sinew_wire::{Control, Features, PROTOCOL_VERSION, PeerId, Refusal, Role, TooOld, encode_control};
+use sinew_wire::{Cause, Control, Features, PROTOCOL_VERSION, PeerId, Refusal, Role, TooOld, encode_control};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
@@ -78,9 +78,7 @@ impl From<Violation> for Failure {
 impl From<End> for Failure {
     fn from(end: End) -> Self {
         match end {
-            End::Goodbye(Refusal::Denied(text)) if text.contains("not a member") || text.contains("has no mesh") => {
-                TooOld.into()
-            }
+            End::Goodbye(refusal) if matches!(refusal.cause(), Some(Cause::NotMember | Cause::NoMesh)) => TooOld.into(),
             End::Goodbye(Refusal::Realm(realm)) => {
                 Self::Refused(format!("the hub's realm is not {realm}: name it with --set uplink.realm=NAME"))
             }

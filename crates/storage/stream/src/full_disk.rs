@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use sinew_wire::cause::is_due_to_full_disks;
 use sinew_wire::stream::{Operation, Retention, Schedule, StreamKind, Transaction, Verdict};
 
 use crate::common::Common;
@@ -9,11 +10,6 @@ use crate::consumer::Consumer;
 use crate::item::Item;
 use crate::open::{Open, Phase};
 use crate::state::State;
-
-/// The start of the text of `Rejection::DiskFull`. Workers of every kind and release pass that text on as the reason
-/// of their failure, even through a shell command. The leader turns it into [`Verdict::Postpone`]. In format 8 the text
-/// itself decides how the log is applied.
-const REFUSAL: &str = "the disks of the replicas are full";
 
 /// The least delay of a job whose attempt is not counted. Its backoff does not grow, and the first pause is 0.
 const RETRY_MS: u64 = 5_000;
@@ -26,7 +22,7 @@ pub(crate) fn is_excused(verdict: Verdict, error: &str, common: &Common) -> bool
     if common.has_codes {
         return matches!(verdict, Verdict::Postpone(_));
     }
-    common.excuses_outages && error.contains(REFUSAL)
+    common.excuses_outages && is_due_to_full_disks(error)
 }
 
 /// The verdict of a worker that has failed because the store refused one of its writes, with its delay.
@@ -35,7 +31,7 @@ fn excusable(operation: &mut Operation) -> Option<(&mut Verdict, Option<u64>)> {
         return None;
     };
     let Verdict::Retry(delay) = *verdict else { return None };
-    error.contains(REFUSAL).then_some((verdict, delay))
+    is_due_to_full_disks(error).then_some((verdict, delay))
 }
 
 impl Item {

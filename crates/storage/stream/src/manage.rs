@@ -202,9 +202,7 @@ impl State {
             let others = others.map(|other| (&other.config.name, &other.patterns[..]));
             for (name, taken) in others.chain([(&config.name, &patterns[..at])]) {
                 if let Some(taken) = taken.iter().find(|taken| overlaps(taken, pattern)) {
-                    return Err(Rejection::Conflict(format!(
-                        "{pattern} overlaps {taken} of the stream {name}: a topic can be stored only once"
-                    )));
+                    return Err(Rejection::overlap(pattern.as_str(), taken.as_str(), name));
                 }
             }
         }

@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::Result;
 use serde_json::json;
 use sinew_access::report::DeniedRow;
-use sinew_access::{Client, Credential, Entry, List, Name, Refusal, Rules, Verb};
+use sinew_access::{Client, Credential, Entry, List, Name, Rules, Verb};
 use sinew_client::PeerId;
+use sinew_wire::cause::without_advice;
 
 use crate::commands::table::Listing;
 use crate::exit::Code;
@@ -36,7 +37,7 @@ pub(super) async fn run(mut session: Session, output: Output) -> Result<Code> {
         let client =
             row.name.clone().or_else(|| row.key.map(|key| short(&key.to_string()))).unwrap_or_else(|| "-".to_owned());
         // The suggested lines replace the advice that follows the cause.
-        let cause = if row.enforced { row.reason.as_str() } else { Refusal::cause_in(&row.reason) };
+        let cause = if row.enforced { row.reason.as_str() } else { without_advice(&row.reason) };
         let reason = format!("{}{}", if row.enforced { "" } else { "(allowed while open) " }, cause);
         let action = format!("{} {}", row.action, row.subject);
         [row.last.to_string(), row.count.to_string(), node.to_string(), client, row.address.clone(), action, reason]

@@ -8,6 +8,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use sinew_access::Verb;
 use sinew_topic::Topic;
+use sinew_wire::Cause;
 use sinew_wire::stream::{
     Breach, ConsumerDefinition, ConsumerDetails, Mark, Operation, Push, Rejection, Start, StreamDetails, Which,
 };
@@ -243,7 +244,7 @@ async fn define(
     match call.log.store.execute(config.operation(stream, definition)).await {
         Ok(_) => {}
         Err(Rejection::Conflict(_) | Rejection::NoSuchConsumer(_)) => return Ok(false),
-        Err(rejection) if !is_filtered && Breach::of(&rejection) == Some(Breach::SharedTopics) => {
+        Err(rejection) if !is_filtered && rejection.cause() == Some(Cause::Breach(Breach::SharedTopics)) => {
             return Err(ApiError::invalid(10_099, "multiple non-filtered consumers not allowed on workqueue stream"));
         }
         Err(rejection) => return Err(rejection.into()),

@@ -76,7 +76,7 @@ pub(super) async fn get_directly(call: &Call<'_>, inbox: &Inbox, alias: &str, la
             "408 Empty Request".to_owned()
         }
         Err(ApiError { err_code: 10_025, .. }) => "408 Malformed Request".to_owned(),
-        Err(error) if error.description == "bad request" => "408 Bad Request".to_owned(),
+        Err(error) if error == ApiError::contradictory() => "408 Bad Request".to_owned(),
         Err(error) => format!("408 Bad Request - {error}"),
     };
     (status(&text, &[]), Bytes::new())
@@ -146,8 +146,7 @@ pub(super) async fn purge(call: &Call<'_>, alias: &str) -> Answer {
         keep: u64,
     }
     let (PurgeRequest { filter, seq, keep }, stream) = (json::parse(call.payload)?, call.log.stream(alias).await?);
-    let filter =
-        filter_of(&filter).filter(|_| seq == 0 || keep == 0).ok_or_else(|| ApiError::invalid(10_003, "bad request"))?;
+    let filter = filter_of(&filter).filter(|_| seq == 0 || keep == 0).ok_or_else(ApiError::contradictory)?;
     check_purge(&stream)?;
     let through = if seq == 0 { stream.last.0 } else { stream.last.0.min(seq - 1) };
     let mut purge = Purge { scope: scope_in(&stream, filter), from: 0, through, limit: u64::MAX };

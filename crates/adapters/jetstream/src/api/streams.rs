@@ -2,6 +2,7 @@
 
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
+use sinew_wire::Cause;
 use sinew_wire::stream::{Breach, Feed, Operation, Rejection, StreamDetails, TopicInfo};
 
 use super::call::{ATTEMPTS, Answer, Call, ListRequest, Listing, success};
@@ -137,7 +138,7 @@ async fn define(
     };
     match call.log.store.execute(operation).await {
         Ok(_) => {}
-        Err(Rejection::Conflict(text)) if text.contains(" overlaps ") => {
+        Err(rejection) if rejection.cause() == Some(Cause::Overlap) => {
             return Err(ApiError::invalid(10_065, "subjects overlap with an existing stream"));
         }
         Err(Rejection::Conflict(_)) => return Ok(None),

@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 use serde::{Deserialize, Serialize};
 use sinew_wire::stream::{BadSchedule, Breach, Rejection, StreamLimit};
-use sinew_wire::{OverQuota, Quota};
+use sinew_wire::{Cause, OverQuota, Quota};
 
 /// Why a request has failed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
@@ -35,6 +35,11 @@ impl ApiError {
     /// Status 400.
     pub(crate) fn invalid(err_code: u16, description: impl Display) -> Self {
         Self::new(400, err_code, description)
+    }
+
+    /// The fields of a request contradict each other. nats-server does not say which.
+    pub(crate) fn contradictory() -> Self {
+        Self::invalid(10_003, "bad request")
     }
 
     pub(crate) fn bad_request(problem: impl Display) -> Self {
@@ -131,14 +136,11 @@ impl From<OverQuota> for ApiError {
 
 impl From<Rejection> for ApiError {
     fn from(rejection: Rejection) -> Self {
-        if let Some(breach) = Breach::of(&rejection) {
-            return breach.into();
-        }
-        if let Some(problem) = BadSchedule::of(&rejection) {
-            return problem.into();
-        }
-        if let Some(over) = rejection.quota() {
-            return over.into();
+        match rejection.cause() {
+            Some(Cause::Breach(breach)) => return breach.into(),
+            Some(Cause::BadSchedule(problem)) => return problem.into(),
+            Some(Cause::Quota(over)) => return over.into(),
+            _ => {}
         }
         match rejection {
             Rejection::NoLog | Rejection::NoSuchStream(_) | Rejection::NoStreamFor(_) => Self::no_stream(),

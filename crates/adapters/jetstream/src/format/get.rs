@@ -39,7 +39,7 @@ impl GetRequest {
             request.seq > 0 && request.start_time.is_some(),
             request.up_to_seq > 0 && request.up_to_time.is_some(),
         ];
-        if conflicts.contains(&true) { Err(ApiError::invalid(10_003, "bad request")) } else { Ok(request) }
+        if conflicts.contains(&true) { Err(ApiError::contradictory()) } else { Ok(request) }
     }
 
     /// Whether its answer is several messages, and a status that ends them.

@@ -13,7 +13,7 @@ mod conditions;
 mod config;
 mod copy;
 mod details;
-mod error;
+pub(crate) mod error;
 mod feed;
 mod freshness;
 mod history;
@@ -62,16 +62,15 @@ pub use response::{
     StreamInfo, TopicInfo, Written,
 };
 pub use resume::check_position;
-pub use rules::{
-    Acks, Breach, ConsumerDefinition, ConsumerRules, Push, Put, Retention, Rollup, StreamDefinition, StreamRules,
-};
+pub use rules::{Acks, ConsumerDefinition, ConsumerRules, Push, Put, Retention, Rollup, StreamDefinition, StreamRules};
 pub use schedule::{
-    BadSchedule, MAX_SCHEDULE_BYTES, PAUSED_MS, SCHEDULE_HEADER, Schedule, ScheduleInfo, SchedulePage, SchedulePut,
-    TICK_HEADER, TICKS_HEADER, Timing,
+    MAX_SCHEDULE_BYTES, PAUSED_MS, SCHEDULE_HEADER, Schedule, ScheduleInfo, SchedulePage, SchedulePut, TICK_HEADER,
+    TICKS_HEADER, Timing,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+pub use crate::cause::{BadSchedule, Breach};
 use crate::cursor::Cursor;
 use crate::{DecodeError, FrameHeader, FrameKind, HEADER_LEN, codec};
 

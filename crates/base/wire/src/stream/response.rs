@@ -9,8 +9,8 @@ use super::error::Rejection;
 use super::history::{Held, History};
 use super::jobs::JobPage;
 use super::replies::Replies;
-use super::rules::Breach;
 use super::schedule::SchedulePage;
+use crate::cause::Breach;
 use crate::{PeerId, codec};
 
 /// With this much for each of its writes, the response to a series can still be decoded.

@@ -5,7 +5,6 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::config::{Start, StreamConfig};
-use super::error::Rejection;
 
 /// When a stream removes messages that are within its limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -146,60 +145,4 @@ pub enum Rollup {
     Topic,
     /// All of its stream, which has this name.
     Stream(String),
-}
-
-/// A request that a stream's rules forbid.
-///
-/// It travels as the text of a [`Rejection::Invalid`], which clients of every release can read. Never change a text.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Breach {
-    /// See [`StreamRules::sealed`].
-    #[error("the stream is sealed")]
-    Sealed,
-    /// See [`StreamRules::importing`].
-    #[error("the stream is being imported, and takes no other messages")]
-    Importing,
-    /// See [`StreamRules::max_message_bytes`].
-    #[error("the message is larger than the stream allows")]
-    MessageBytes,
-    /// Such a condition would hold for a state that its message does not follow.
-    #[error("a condition is about a key, topic or stream that the transaction has written before")]
-    LateCondition,
-    /// See [`StreamRules::deny_delete`].
-    #[error("the stream does not allow deleting messages")]
-    Delete,
-    /// See [`StreamRules::deny_purge`].
-    #[error("the stream does not allow purging")]
-    Purge,
-    /// See [`StreamRules::allow_rollup`].
-    #[error("the stream does not allow rollups")]
-    Rollup,
-    /// See [`StreamRules::allow_ttl`].
-    #[error("the stream does not allow a time to live per message")]
-    Ttl,
-    /// See [`StreamRules::max_consumers`].
-    #[error("the stream has as many consumers as it allows")]
-    Consumers,
-    /// See [`Retention::WorkQueue`].
-    #[error("another consumer of the work queue has some of these topics")]
-    SharedTopics,
-    /// The log has an earlier format.
-    #[error("this needs a newer format of the log; upgrade all nodes, then run `sinew store upgrade`")]
-    Format,
-}
-
-impl Breach {
-    /// The breach that a rejection reports.
-    pub fn of(rejection: &Rejection) -> Option<Self> {
-        use Breach::*;
-        [Sealed, Importing, MessageBytes, LateCondition, Delete, Purge, Rollup, Ttl, Consumers, SharedTopics, Format]
-            .into_iter()
-            .find(|breach| Rejection::from(*breach) == *rejection)
-    }
-}
-
-impl From<Breach> for Rejection {
-    fn from(breach: Breach) -> Self {
-        Self::Invalid(breach.to_string())
-    }
 }

@@ -1,12 +1,11 @@
 //! Schedules, by which the store adds messages itself. Format 7 of the log has added them.
 
-use std::fmt;
-
 use serde::{Deserialize, Serialize};
 
 use super::config::StreamConfig;
 use super::error::Rejection;
 use super::rules::Put;
+use crate::cause::BadSchedule;
 use crate::{Headers, codec};
 
 /// The header of a job that names its schedule.
@@ -186,42 +185,4 @@ pub struct SchedulePage {
     pub schedules: Vec<ScheduleInfo>,
     /// The number to continue after, if there are more.
     pub next: Option<u64>,
-}
-
-/// Why a schedule is refused. It travels as the start of a [`Rejection::Invalid`], so never change a text.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum BadSchedule {
-    /// The stream takes none.
-    #[error("schedules are not allowed")]
-    Disabled,
-    /// See [`Schedule::timing`].
-    #[error("invalid timing of a schedule")]
-    Timing,
-    /// See [`Timing::Cron`].
-    #[error("unknown time zone")]
-    Zone,
-    /// See [`Schedule::target`].
-    #[error("invalid target of a schedule")]
-    Target,
-    /// See [`Schedule::source`].
-    #[error("invalid source of a schedule")]
-    Source,
-    /// See [`SchedulePut::ends`].
-    #[error("cannot end the schedule")]
-    Ended,
-}
-
-impl BadSchedule {
-    /// The rejection, with its cause.
-    pub fn because(self, cause: impl fmt::Display) -> Rejection {
-        Rejection::Invalid(format!("{self}: {cause}"))
-    }
-
-    /// What a rejection reports.
-    pub fn of(rejection: &Rejection) -> Option<Self> {
-        let Rejection::Invalid(text) = rejection else { return None };
-        [Self::Disabled, Self::Timing, Self::Zone, Self::Target, Self::Source, Self::Ended]
-            .into_iter()
-            .find(|kind| text.starts_with(&format!("{kind}: ")))
-    }
 }

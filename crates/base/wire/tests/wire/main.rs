@@ -1,6 +1,7 @@
 //! The encodings: golden layouts, round trips and malformed input.
 
 mod call;
+mod causes;
 mod control;
 mod entries;
 mod headers;

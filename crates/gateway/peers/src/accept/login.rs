@@ -6,7 +6,7 @@ use sinew_access::{Certificate, Login, Refusal};
 use sinew_admission::AccessControl;
 use sinew_admission::denials::Source;
 use sinew_connection::{End, Greeting};
-use sinew_wire::{ACCESS_PREFIX, Control, Features, Hello, Role, SecretLogin, encode_control};
+use sinew_wire::{Control, Features, Hello, Role, SecretLogin, encode_control};
 
 use super::arrival::Arrival;
 use crate::client::context::Context;
@@ -68,7 +68,7 @@ async fn exchange_proofs(access: &AccessControl, greeting: &mut Greeting, hello:
     let proof = access.proof.lock().clone().map_err(|refusal| match refusal {
         Refusal::NoList => refusal.into(),
         Refusal::Revoked => Refusal::NodeExpelled.into(),
-        _ => sinew_wire::Refusal::Unavailable(format!("{ACCESS_PREFIX}the list does not admit this node: {refusal}")),
+        _ => sinew_wire::Refusal::not_admitted(format_args!("the list does not admit this node: {refusal}")),
     })?;
     let has_secret = hello.role == Role::Client && hello.features.contains(Features::LOGIN);
     let proof = match proof {

@@ -112,7 +112,7 @@ pub(crate) async fn serve(incoming: Box<Incoming>, queued: Queued, context: Arc<
             }
         }
         (Ok(Admitted::Node), Some(mesh)) => return drop(mesh.accept(*greeting, hello)),
-        (Ok(Admitted::Node), None) => Refusal::Denied("this node has no mesh".to_owned()),
+        (Ok(Admitted::Node), None) => Refusal::no_mesh(),
         (Err(refusal), _) => refusal,
     };
     drop(permit);

@@ -93,7 +93,7 @@ async fn admit(
                 () = context.stop.cancelled() => return Err(Refusal::Draining),
                 known = context.members.known(&peer, hello.instance, limit) => known,
             };
-            known.ok_or_else(|| Refusal::Denied("not a member of the realm".to_owned()))?
+            known.ok_or_else(Refusal::not_member)?
         }
     };
     let admission = context.pool.hello(peer, member.epoch, LinkInfo { since: Instant::now(), ..info }).await?;

@@ -51,7 +51,7 @@ pub(crate) async fn accept(context: &Context, greeting: Greeting, hello: Hello) 
     let refusal = match (hello.admitted_to(&context.config.realm), context.members.get(&greeting.peer), handler) {
         (Err(refusal), ..) => refusal,
         _ if hello.name == ACCESS_CHANNEL => return context.config.access.accept(Box::new(greeting), hello.features),
-        (_, None, _) => Refusal::Denied("not a member of the realm".to_owned()),
+        (_, None, _) => Refusal::not_member(),
         (_, _, None) => Refusal::Unavailable(format!("there is no channel {:?}", hello.name)),
         (_, Some(member), Some(handler)) => {
             if let Ok(channel) = Channel::accept(greeting, member.gone.child_token()).await {

@@ -234,7 +234,7 @@ impl Task {
             return Err(Refusal::Draining);
         }
         let Some(slot) = self.slots.get(&peer).filter(|slot| slot.member.epoch == epoch) else {
-            return Err(Refusal::Denied("not a member of the realm".to_owned()));
+            return Err(Refusal::not_member());
         };
         let present = match (&slot.dial, &slot.link) {
             (Some(Dialling { said_hello: true, .. }), _) => Present::SaidHello,

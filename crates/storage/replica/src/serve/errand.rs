@@ -10,9 +10,6 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use super::open_changes::Seen;
 use crate::error::LogError;
 
-/// The reason with which a node declines an errand that needs the leader or a replica. The caller then looks for another.
-pub(super) const WRONG_NODE: &str = "the leader has changed";
-
 /// What the client's node asks of a replica, after it has checked the permissions.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) enum Errand {
@@ -222,15 +219,10 @@ impl From<LogError> for Rejection {
         match error {
             LogError::NoLog => Self::NoLog,
             LogError::DiskFull => Self::DiskFull,
-            LogError::NotLeader => Self::Unavailable(WRONG_NODE.to_owned()),
+            LogError::NotLeader => Self::wrong_node(),
             LogError::Unavailable(reason) => Self::Unavailable(reason),
             LogError::Busy | LogError::Removed => Self::Unavailable(error.to_string()),
             _ => Self::Store(error.to_string()),
         }
     }
-}
-
-#[test]
-fn the_text_that_makes_a_node_of_another_release_retry_stays_as_it_is() {
-    assert_eq!(WRONG_NODE, "the leader has changed");
 }

@@ -8,13 +8,13 @@ use bytes::Bytes;
 use futures::FutureExt;
 use parking_lot::Mutex;
 use sinew_stream::Item;
-use sinew_wire::PeerId;
 use sinew_wire::stream::{self, Rejection, Request, Response};
+use sinew_wire::{Cause, PeerId};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use super::catalog::Catalog;
-use super::errand::{Answer, Errand, Reply, WRONG_NODE};
+use super::errand::{Answer, Errand, Reply};
 use super::execute::{Executor, INTERIM, MAX_CHANNEL_ERRANDS, REST, allows_rest, channel_message};
 use super::large;
 use super::local::Local;
@@ -258,7 +258,7 @@ impl Forwarder {
                 let message = rx.recv().await?;
                 let (id, response, entries) = stream::decode(&message).ok()?;
                 let wrong_node =
-                    matches!(&response, Response::NotExecuted(Rejection::Unavailable(reason)) if reason == WRONG_NODE);
+                    matches!(&response, Response::NotExecuted(why) if why.cause() == Some(Cause::WrongNode));
                 prompt.lock().remove(&id);
                 unnumbered.lock().remove(&id);
                 pass_on(&mut open.lock(), id, Answer::new(response, message.slice_ref(entries)));
