@@ -53,6 +53,15 @@ fn write<T: Serialize>(value: &T, out: &mut impl std::io::Write) -> usize {
 /// Fails on more than [`MAX_BYTES`], on malformed input and on trailing bytes. Before any allocation, length fields are
 /// checked against the input size, rounded up to 16 KiB, 64 KiB or 512 KiB.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
+    decode_start(bytes).and_then(whole)
+}
+
+/// Like [`decode`], but skips the fields that a later release has appended to the value.
+pub fn decode_extensible<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
+    decode_start(bytes).map(|(value, _)| value)
+}
+
+fn decode_start<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, usize), DecodeError> {
     let limit = [MAX_CONTROL, 64 << 10, MAX_BYTES].into_iter().find(|limit| bytes.len() <= *limit);
     let limit = limit.ok_or_else(|| DecodeError::too_large(Limit::FrameBytes, bytes.len(), MAX_BYTES))?;
 
@@ -61,20 +70,22 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
 
 /// Decodes the body of a control or mesh frame.
 pub(crate) fn decode_control<T: DeserializeOwned>(body: &[u8]) -> Result<T, DecodeError> {
-    decode_within(body, MAX_CONTROL)
+    decode_within(body, MAX_CONTROL).and_then(whole)
 }
 
-fn decode_within<T: DeserializeOwned>(bytes: &[u8], limit: usize) -> Result<T, DecodeError> {
+/// Returns the value, and how many bytes follow it.
+fn decode_within<T: DeserializeOwned>(bytes: &[u8], limit: usize) -> Result<(T, usize), DecodeError> {
     // bincode's limit is part of the decoder's type, so each limit would compile all of `T`'s decoding again. Using up
     // the difference has the same effect.
     let mut decoder = DecoderImpl::new(SliceReader::new(bytes), CONFIG, ());
     decoder.claim_bytes_read(MAX_BYTES - limit).map_err(malformed)?;
 
     let BorrowCompat(value) = BorrowCompat::<T>::borrow_decode(&mut decoder).map_err(malformed)?;
-    match count_rest(decoder.reader()) {
-        0 => Ok(value),
-        extra => Err(DecodeError::Trailing(extra)),
-    }
+    Ok((value, count_rest(decoder.reader())))
+}
+
+fn whole<T>((value, extra): (T, usize)) -> Result<T, DecodeError> {
+    if extra == 0 { Ok(value) } else { Err(DecodeError::Trailing(extra)) }
 }
 
 /// The reader does not tell its length.

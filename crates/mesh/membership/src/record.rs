@@ -3,6 +3,9 @@
 //! Wire layout: `peer [u8;32] | epoch u64 | seq u64 | body | signature [u8;64]`, little endian. The body is a [`Body`]
 //! encoded by [`sinew_wire::codec`]. The prefix shows whether the record is new without decoding or verifying it. The
 //! signature covers [`DOMAIN`], the prefix and the body.
+//!
+//! A later release may append fields to the body. Readers skip them, but verify and pass on the whole record. Release
+//! 0.2.0 refuses such a record, so no field may be sent while that release is supported.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,9 +37,9 @@ pub const MAX_LIFETIME: Duration = Duration::from_secs(3_600);
 pub(crate) const MAX_COUNT: u64 = 1 << 60;
 
 /// Domain separation: keeps a record's signature from being valid for any other purpose.
-const DOMAIN: &[u8] = b"sinew membership record 1\0";
+pub(crate) const DOMAIN: &[u8] = b"sinew membership record 1\0";
 
-/// The digest travels as the last client address, because nodes refuse a record with a field that they do not know.
+/// The digest travels as the last client address, because release 0.2.0 refuses a record with a new field.
 const DIGEST_TAG: &str = "state=";
 
 /// The mark of a record that [can wait](Record::can_wait). It travels before the digest.
@@ -234,7 +237,7 @@ impl<'a> UnverifiedRecord<'a> {
     /// Checks everything else, the signature last, because it costs most.
     pub(crate) fn check(self, realm: &str, verifier: &dyn Verifier) -> Result<Record, Refused> {
         let (content, signature) = self.bytes.split_last_chunk::<SIGNATURE>().ok_or_else(truncated)?;
-        let mut body: Body = codec::decode(content.get(PREFIX..).unwrap_or_default())?;
+        let mut body: Body = codec::decode_extensible(content.get(PREFIX..).unwrap_or_default())?;
         body.check(realm)?;
         let message = [DOMAIN, content].concat();
         if !verifier.verify(&self.peer, &message, signature) {

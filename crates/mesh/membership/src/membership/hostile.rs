@@ -8,7 +8,7 @@ use sinew_wire::{Features, PeerId, TooOld};
 
 use super::Membership;
 use crate::packet::{self, Header, Packet, State, SwimId, Update};
-use crate::record::{Draft, MAX_COUNT};
+use crate::record::{DOMAIN, Draft, MAX_COUNT, fill_response};
 use crate::state::{self, Change};
 use crate::wire::{self, Blob, Holds, Message, Page, Request, Response, StateCopy};
 use crate::{
@@ -153,6 +153,37 @@ fn a_flipped_bit() {
         bytes[at] ^= 1;
         with_record(Blob(bytes.into()))
     });
+}
+
+/// A record with a field of a later release after its last known one.
+fn extended(key: &Key25519, field: &[u8]) -> Vec<u8> {
+    let known = Forged { region: "north".to_owned(), ..Forged::new(key) }.blob().0;
+    let content = [&known[..known.len() - 64], field].concat();
+    let signature = key.sign(&[DOMAIN, &content].concat());
+    [content, signature.to_vec()].concat()
+}
+
+#[test]
+fn an_unknown_field_is_skipped_and_passed_on() {
+    let (now, later) = (now(), Key25519::new(2));
+    let record = Blob(extended(&later, b"a new field").into());
+    let mut node = node(1, now);
+    node.handle_message(later.peer(), &with_record(record.clone()), now).expect("it is accepted");
+
+    let member = node.member(&later.peer()).expect("it is a member");
+    assert_eq!(member.record().info.region, "north");
+    assert_eq!(fill_response(std::iter::once(member.record())), [record]);
+}
+
+#[test]
+fn an_unknown_field_is_signed_and_bounded_too() {
+    refuses("signature", |key| {
+        let mut bytes = extended(key, b"a new field");
+        let last_of_field = bytes.len() - 65;
+        bytes[last_of_field] ^= 1;
+        with_record(Blob(bytes.into()))
+    });
+    refuses("too_large", |key| with_record(Blob(extended(key, &[0; MAX_RECORD]).into())));
 }
 
 #[test]
