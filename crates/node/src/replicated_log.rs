@@ -22,11 +22,8 @@ use crate::Settings;
 use crate::mounts::is_ephemeral;
 use crate::realm::{Others, Realm};
 
-/// The name of the log's channels and of its tag in the membership record. It ends with the log's number.
-pub(crate) const NAME: &str = "log0";
-const NOTICE: &str = "log0.notice";
-const CATALOG: &str = "log0.catalog";
-const HOLD: &str = "log0.hold";
+/// The name of the log's channels. It ends with the log's number.
+const NAME: &str = "log0";
 
 /// The longest that a drain waits for a new leader, for queued messages to be stored, and for the files to close.
 pub(crate) const DRAIN_STEP: Duration = Duration::from_secs(2);
@@ -140,12 +137,12 @@ impl Settle for Others {
     }
 }
 
-const fn key(tag: Tag) -> &'static str {
+const fn key(tag: Tag) -> sinew_peers::Tag {
     match tag {
-        Tag::Replica => NAME,
-        Tag::Notice => NOTICE,
-        Tag::Catalog => CATALOG,
-        Tag::Hold => HOLD,
+        Tag::Replica => sinew_peers::Tag::Replica,
+        Tag::Notice => sinew_peers::Tag::Notice,
+        Tag::Catalog => sinew_peers::Tag::Catalog,
+        Tag::Hold => sinew_peers::Tag::Hold,
     }
 }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sinew_link::{ListenAddress, Protocol};
-use sinew_peers::Mesh;
+use sinew_peers::{Mesh, Tag};
 use tokio::sync::watch;
 
 use crate::connection::Remote;
@@ -19,6 +19,10 @@ const REFRESH_INTERVAL: Duration = Duration::from_millis(100);
 /// The most addresses in an `INFO`. Some clients limit that line to 4,096 bytes.
 const MAX_URLS: usize = 32;
 
+/// The schemes that carry NATS.
+const SCHEMES: [(&str, Tag); 4] =
+    [("nats", Tag::Nats), ("nats+tls", Tag::NatsTls), ("http", Tag::Http), ("https", Tag::Https)];
+
 #[derive(Debug)]
 pub(crate) struct ConnectUrls {
     mesh: Option<Mesh>,
@@ -29,11 +33,11 @@ pub(crate) struct ConnectUrls {
 impl ConnectUrls {
     /// Announces one address per scheme: the first that other hosts can reach, or else the first on loopback.
     pub(crate) fn start(context: &Context, named: &[ListenAddress]) -> Arc<Self> {
-        let best = |scheme| {
+        let best = |(scheme, _): (&str, Tag)| {
             let usable = named.iter().filter(|address| address.scheme() == scheme && !address.is_wildcard());
             usable.min_by_key(|address| address.is_local()).cloned()
         };
-        let (mesh, own) = (context.gateway.services().mesh, schemes().filter_map(best).collect());
+        let (mesh, own) = (context.gateway.services().mesh, SCHEMES.into_iter().filter_map(best).collect());
         let urls = Arc::new(Self { mesh, own, all: watch::Sender::default() });
         urls.announce(true);
         let (shared, draining) = (Arc::clone(&urls), context.draining.clone());
@@ -50,8 +54,9 @@ impl ConnectUrls {
 
     fn announce(&self, is_serving: bool) {
         let Some(mesh) = &self.mesh else { return };
-        for address in &self.own {
-            mesh.set_tag(address.scheme(), is_serving.then(|| address.authority()));
+        for (scheme, tag) in SCHEMES {
+            let own = self.own.iter().find(|address| is_serving && address.scheme() == scheme);
+            mesh.set_tag(tag, own.map(ListenAddress::authority));
         }
     }
 
@@ -67,8 +72,8 @@ impl ConnectUrls {
 
     fn refresh(&self, mesh: &Mesh) {
         let mut all: Vec<ListenAddress> = Vec::new();
-        for scheme in schemes() {
-            let members = mesh.tagged(scheme).into_iter().filter(|member| member.up);
+        for (scheme, tag) in SCHEMES {
+            let members = mesh.tagged(tag).into_iter().filter(|member| member.up);
             all.extend(members.filter_map(|member| format!("{scheme}://{}", member.value).parse().ok()));
         }
         // Like nats-server, a single node names no address.
@@ -79,11 +84,6 @@ impl ConnectUrls {
         all.dedup();
         self.all.send_if_modified(|known| std::mem::replace(known, all) != *known);
     }
-}
-
-/// The schemes that carry NATS. They are also the keys in the membership record.
-fn schemes() -> impl Iterator<Item = &'static str> {
-    ListenAddress::schemes().filter(|(_, protocol)| *protocol != Protocol::Mqtt).map(|(name, _)| name)
 }
 
 /// The addresses that a client can reach with its current transport.

@@ -62,11 +62,6 @@ impl ListenAddress {
         split_scheme(text).is_some() || is_websocket(text)
     }
 
-    /// Each scheme, with what it speaks.
-    pub fn schemes() -> impl Iterator<Item = (&'static str, Protocol)> {
-        SCHEMES.into_iter().map(|scheme| (scheme.name, scheme.protocol))
-    }
-
     /// HTTP for this host only.
     pub fn local_http(port: u16) -> Self {
         Self { scheme: HTTP, host: "127.0.0.1".to_owned(), port, interface: None }

@@ -10,7 +10,7 @@ use sinew_access::{Access, Invite, Origin, Refusal, SharedAccess};
 use sinew_connection::Greeting;
 use sinew_join::Invitation;
 use sinew_link::Transport;
-use sinew_membership::tags::Tags;
+use sinew_membership::{Tag, Tags};
 use sinew_observe::{Counter, TrustLoopback};
 use sinew_overlay::PeerFilter;
 use sinew_wire::{Control, Features, PeerId};
@@ -18,7 +18,7 @@ use tokio::sync::mpsc;
 
 use crate::admission::Admissions;
 use crate::denials::Denials;
-use crate::nodes::{CERTIFICATE_TAG, NodeGate, REALM_TAG, certify};
+use crate::nodes::{NodeGate, certify};
 use crate::tokens::Tokens;
 
 /// Admits the clients and nodes of one node. Clones share their state. The `AccessService` of `sinew-peers`
@@ -72,7 +72,10 @@ impl AccessControl {
     /// For a node that has joined. It admits nobody until it has a list.
     pub fn closed(invite: &Invite, name: &str, node: PeerId) -> Self {
         let (certificate, root) = (certify(invite, name, node).to_string(), invite.realm().root().to_string());
-        Self { first_tags: [(CERTIFICATE_TAG, certificate), (REALM_TAG, root)].into(), ..Self::new(Access::closed()) }
+        let mut first_tags = Tags::default();
+        first_tags.set(Tag::Certificate, Some(certificate));
+        first_tags.set(Tag::Realm, Some(root));
+        Self { first_tags, ..Self::new(Access::closed()) }
     }
 
     fn new(access: Access) -> Self {
@@ -85,7 +88,7 @@ impl AccessControl {
             proof: Arc::new(Mutex::new(Err(Refusal::NoList))),
             invitation: Arc::default(),
             is_founder: Arc::default(),
-            first_tags: Tags::new(),
+            first_tags: Tags::default(),
             inbox: Arc::default(),
             dropped,
             trust_loopback: TrustLoopback::default(),

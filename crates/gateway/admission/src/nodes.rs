@@ -7,8 +7,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use sinew_access::{Access, Certificate, Entry, Invite, MAX_NODES, Name, NodeAdmission, Refusal, SharedAccess};
-use sinew_membership::traits::{self, UNSAVED_TAG};
-use sinew_membership::{NodeInfo, RecordFilter, tags};
+use sinew_membership::{NodeInfo, RecordFilter, Tag, Trait, tags};
 use sinew_observe::Counter;
 use sinew_overlay::{Introduction, PeerFilter};
 use sinew_wire::{PeerId, TooOld};
@@ -17,15 +16,6 @@ use tracing::warn;
 
 use crate::denials::{Denial, Denials, JOIN, Source, now};
 use crate::store::KnownNode;
-
-/// The record's tag for the node's certificate.
-pub const CERTIFICATE_TAG: &str = "cert";
-
-/// The record's tag for the recovery key of the realm whose list the node enforces.
-pub const REALM_TAG: &str = "realm";
-
-/// The record's tag of a node whose list is neither saved nor confirmed.
-pub const UNCONFIRMED_TAG: &str = "unconfirmed";
 
 /// Introductions that wait for the service, which starts after the overlay. Further ones are dropped and counted.
 const INTRODUCTIONS: usize = 64;
@@ -230,9 +220,9 @@ pub fn certify(invite: &Invite, name: &str, node: PeerId) -> Certificate {
 /// What a record says about its node.
 pub fn describe(info: &NodeInfo) -> KnownNode {
     let (name, rest) = tags::split(info);
-    let certificate = tags::get(info, CERTIFICATE_TAG).and_then(|text| text.parse().ok());
-    let unsaved_key = tags::get(info, UNSAVED_TAG).is_some();
-    let is_forgotten = traits::has(info, traits::RETIRED);
+    let certificate = Tag::Certificate.of(info).and_then(|text| text.parse().ok());
+    let unsaved_key = Tag::UnsavedKey.is_in(info);
+    let is_forgotten = Trait::Retired.is_in(info);
     KnownNode {
         key: info.peer,
         name: name.unwrap_or_default(),
@@ -268,8 +258,7 @@ impl RecordFilter for NodeGate {
         let access = self.access.load();
         let Some(signed) = access.signed() else { return access.is_unrestricted() };
         // A node that has left the realm still has its line, but would admit any client.
-        let enforces =
-            tags::get(info, REALM_TAG).and_then(|root| root.parse().ok()) == Some(signed.head().realm().root());
+        let enforces = Tag::Realm.of(info).and_then(|root| root.parse().ok()) == Some(signed.head().realm().root());
         let node = describe(info);
         let address = node.addresses.first().cloned().unwrap_or_default();
         let refusal = match self.admit(node) {

@@ -52,6 +52,6 @@ pub use realm::config::{LocalSockets, MeshConfig};
 pub use realm::driver::ClientAddresses;
 pub use realm::info::{Blocked, LinkInfo, LostPeer, PeerInfo, PoolInfo, Settled, Tagged};
 pub use sinew_membership::knowledge::{KeyStorage, Knowledge, Memory, MissingMember, Standing, Traits};
-pub use sinew_membership::{NodeInfo, Signer};
+pub use sinew_membership::{NodeInfo, Signer, Tag};
 pub use sinew_overlay::Path;
 pub use web::{WebEntrance, WebPass, WebRefusal};

@@ -13,7 +13,7 @@ use sinew_connection::{Channel, Greeting};
 use sinew_join::Join;
 use sinew_link::Listener;
 use sinew_membership::knowledge::{Knowledge, Standing};
-use sinew_membership::{Membership, MembershipConfig, NodeInfo, Record, Refused, Signer, tags, traits};
+use sinew_membership::{Membership, MembershipConfig, NodeInfo, Record, Refused, Signer, Tag, Trait, tags};
 use sinew_observe::{Metrics, Pulse, Readings};
 use sinew_overlay::{Event, Overlay, Unreached};
 use sinew_pubsub::PubSub;
@@ -92,7 +92,7 @@ impl Mesh {
         let (commands, receiver) = mpsc::channel(COMMANDS);
         let shared = (calls, parts.discovery, parts.knowledge);
         let context = Arc::new(Context::new(config, &info, pool, overlay, shared, metrics));
-        info.data = tags::append(info.data, &context.tags.borrow());
+        info.data = context.tags.borrow().after(info.data);
 
         // An embedded node has a client from its start.
         let can_wait = !context.config.is_embedded;
@@ -194,21 +194,23 @@ impl Mesh {
         self.context.channels.0.write().insert(name, Arc::new(handler));
     }
 
-    /// Sets or removes a tag in this node's record. `key=value` may have 256 bytes, and no control characters.
-    pub fn set_tag(&self, key: &'static str, value: Option<String>) {
-        self.context.tags.send_modify(|tags| match value {
-            Some(value) => _ = tags.insert(key, value),
-            None => _ = tags.remove(key),
-        });
+    /// Sets or removes a tag in this node's record. A value that is too long for the tag is left out, with a warning.
+    pub fn set_tag(&self, tag: Tag, value: Option<String>) {
+        self.context.tags.send_modify(|tags| _ = tags.set(tag, value));
+    }
+
+    /// Sets or removes a tag that has no value.
+    pub fn set_flag(&self, flag: Tag, is_set: bool) {
+        self.context.tags.send_modify(|tags| _ = tags.set_flag(flag, is_set));
     }
 
     /// The live and failed members that have this tag, sorted by id.
-    pub fn tagged(&self, key: &str) -> Vec<Tagged> {
-        let live: Vec<_> = self.context.members.with_tag(key).iter().map(|member| member.record.load_full()).collect();
+    pub fn tagged(&self, tag: Tag) -> Vec<Tagged> {
+        let live: Vec<_> = self.context.members.with_tag(tag).iter().map(|member| member.record.load_full()).collect();
         let failed: Vec<_> = self.context.knowledge().failures().map(|(record, _)| Arc::clone(record)).collect();
         let records = live.iter().map(|record| (record, true)).chain(failed.iter().map(|record| (record, false)));
         let tagged = records.filter_map(|(record, up)| {
-            let (value, name) = (tags::get(&record.info, key)?.to_owned(), tags::name(&record.info).map(str::to_owned));
+            let (value, name) = (tag.of(&record.info)?.to_owned(), Tag::Name.of(&record.info).map(str::to_owned));
             Some(Tagged { peer: record.peer(), name, value, up })
         });
         let mut tagged: Vec<_> = tagged.collect();
@@ -220,20 +222,20 @@ impl Mesh {
 
     /// The live and failed members that say that their key ends with their process, sorted by id.
     pub fn with_unsaved_key(&self) -> Vec<PeerId> {
-        let unsaved = self.tagged(traits::TAG).into_iter().filter(|node| !node.value.contains(traits::SAVED_KEY));
+        let unsaved = self.tagged(Tag::Traits).into_iter().filter(|node| !Trait::SavedKey.is_among(&node.value));
         unsaved.map(|node| node.peer).collect()
     }
 
     /// The live members that have this tag, sorted.
-    pub(crate) fn live_with(&self, key: &str) -> Vec<PeerId> {
-        let mut live: Vec<_> = self.context.members.read_tagged(key, |tagged| tagged.iter().copied().collect());
+    pub(crate) fn live_with(&self, tag: Tag) -> Vec<PeerId> {
+        let mut live: Vec<_> = self.context.members.read_tagged(tag, |tagged| tagged.iter().copied().collect());
         live.sort_unstable();
         live
     }
 
     /// Whether a live member has this tag.
-    pub(crate) fn has_live_with(&self, key: &str) -> bool {
-        self.context.members.read_tagged(key, |tagged| !tagged.is_empty())
+    pub(crate) fn has_live_with(&self, tag: Tag) -> bool {
+        self.context.members.read_tagged(tag, |tagged| !tagged.is_empty())
     }
 
     /// At most `limit` live members. Those of `preferred` come first.
@@ -250,10 +252,10 @@ impl Mesh {
     }
 
     /// This node's neighbours in a large realm, if they all have this tag.
-    pub(crate) fn neighbours_with(&self, key: &str) -> Option<Vec<PeerId>> {
+    pub(crate) fn neighbours_with(&self, tag: Tag) -> Option<Vec<PeerId>> {
         let neighbours = self.context.overlay.neighbours()?;
         let mut members = neighbours.iter().filter_map(|peer| self.context.members.get(peer));
-        members.all(|member| tags::get(&member.record.load().info, key).is_some()).then(|| neighbours.to_vec())
+        members.all(|member| tag.is_in(&member.record.load().info)).then(|| neighbours.to_vec())
     }
 
     /// Signals whenever a member comes up, goes down, or changes its addresses or tags. In a large realm, a burst of

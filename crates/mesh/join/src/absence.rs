@@ -4,7 +4,8 @@
 //! compare are wrong after a suspend.
 //!
 //! Being declared down is not enough. A node that was cut off has declared healthy members down, which they learn when
-//! it returns. It reports its own lost messages to them, and [`DEPARTURES`] shows whether another node may have lost some.
+//! it returns. It reports its own lost messages to them, and the tag `Departures` shows whether another node may have
+//! lost some.
 
 use std::time::{Duration, Instant};
 
@@ -15,9 +16,6 @@ const SHORTEST_SUSPEND: Duration = Duration::from_secs(1);
 
 /// For how long after a loss of contact a verdict may still be about that loss.
 const VERDICT_DELAY: Duration = Duration::from_secs(30);
-
-/// The tag that counts the members which have left while this node was cut off. The others have missed their goodbyes.
-pub const DEPARTURES: &str = "departures";
 
 /// Watches for the signs of an absence.
 #[derive(Debug)]
@@ -87,7 +85,7 @@ impl Absence {
         self.cut_off.is_some_and(|at| now < at + VERDICT_DELAY)
     }
 
-    /// Returns the new value of [`DEPARTURES`].
+    /// Returns the new value of [`sinew_membership::Tag::Departures`].
     pub fn count_departure(&mut self) -> String {
         self.departures += 1;
         self.departures.to_string()

@@ -32,7 +32,7 @@ mod progress;
 mod reach;
 mod targets;
 
-pub use absence::{Absence, DEPARTURES};
+pub use absence::Absence;
 pub use arrival::{Arrival, SETTLE_TIME};
 pub use contact::{Applicant, Contacts, ENOUGH_ANSWERS, invite_addresses};
 pub use invitation::{Invitation, InviteHosts, Joining};

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
 use sinew_membership::Record;
+use sinew_membership::Tags;
 use sinew_membership::knowledge::{Knowledge, Memory, Standing};
-use sinew_membership::tags::Tags;
 use sinew_overlay::Overlay;
 use sinew_wire::PeerId;
 use tokio::sync::watch;

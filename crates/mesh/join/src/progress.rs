@@ -4,8 +4,8 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use sinew_membership::Tag;
 use sinew_membership::knowledge::{Outlook, Standing, UNKNOWN_TIME};
-use sinew_membership::tags;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, sleep_until, timeout};
@@ -312,7 +312,7 @@ impl Follower {
         }
 
         if standing == Standing::Met {
-            self.parts.tags.send_if_modified(|own| own.remove(tags::JOINING).is_some());
+            self.parts.tags.send_if_modified(|own| own.set_flag(Tag::Joining, false));
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use hashbrown::HashSet;
-use sinew_membership::{Record, tags};
+use sinew_membership::{Record, Tag};
 use sinew_wire::PeerId;
 
 use crate::nearby::Found;
@@ -69,7 +69,7 @@ fn named_nodes(parts: &JoinParts) -> Vec<PeerId> {
 }
 
 fn is_joining(member: &Record) -> bool {
-    tags::get(&member.info, tags::JOINING).is_some()
+    Tag::Joining.is_in(&member.info)
 }
 
 /// Only a connection shows that. The holder of the meeting port has no note, and the notes of other users are private.

@@ -43,7 +43,6 @@ mod sample;
 mod size;
 mod state;
 pub mod tags;
-pub mod traits;
 mod wire;
 
 pub use config::{Ed25519, MembershipConfig, Signer, Verifier, VerifierHandle};
@@ -54,4 +53,5 @@ pub use membership::{Member, Membership};
 pub use output::{DownReason, Event, Output};
 pub use record::{MAX_ADDRESS, MAX_ADDRESSES, MAX_LIFETIME, MAX_RECORD, MAX_REGION, NodeInfo, Record, RecordFilter};
 pub use state::{Interest, Key, MAX_GROUPS, ServiceSummary, Value};
+pub use tags::{Tag, Tags, Trait};
 pub use wire::{MAX_MESSAGE, MAX_REQUEST};

@@ -48,6 +48,38 @@ const CAN_WAIT_TAG: &str = "wait=1";
 const PREFIX: usize = PeerId::LEN + 16;
 const SIGNATURE: usize = 64;
 
+/// What is left of the room for one of the two lists in a node's own record. A further quarter of [`MAX_RECORD`] is for
+/// the inline changes, and the rest for the other fields.
+#[derive(Debug)]
+pub(crate) struct ListRoom {
+    entries: usize,
+    bytes: usize,
+}
+
+impl ListRoom {
+    /// The client addresses and the tags. Two more entries are kept for [`CAN_WAIT_TAG`] and [`DIGEST_TAG`].
+    pub(crate) const DATA: Self = Self { entries: MAX_ADDRESSES - 2, bytes: 3_584 };
+    pub(crate) const MESH: Self = Self { entries: MAX_ADDRESSES, bytes: 2_048 };
+
+    /// Whether other nodes accept this entry.
+    pub(crate) fn is_valid(entry: &str) -> bool {
+        entry.len() <= MAX_ADDRESS && !entry.chars().any(char::is_control)
+    }
+
+    /// Keeps the valid entries for which there is room.
+    pub(crate) fn fill(&mut self, mut entries: Vec<String>) -> Vec<String> {
+        entries.retain(|entry| {
+            let bytes = entry.len() + 8;
+            let fits = Self::is_valid(entry) && self.entries > 0 && bytes <= self.bytes;
+            if fits {
+                *self = Self { entries: self.entries - 1, bytes: self.bytes - bytes };
+            }
+            fits
+        });
+        entries
+    }
+}
+
 /// A node's description of itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeInfo {
@@ -162,9 +194,7 @@ pub(crate) struct Draft<'a> {
 
 impl Draft<'_> {
     pub(crate) fn sign(self, signer: &dyn Signer) -> Arc<Record> {
-        let info = self.info.clone();
-        let digest = self.digest.filter(|_| info.data.len() < MAX_ADDRESSES);
-        let can_wait = self.can_wait && info.data.len() + 1 < MAX_ADDRESSES;
+        let (info, digest, can_wait) = (self.info.clone(), self.digest, self.can_wait);
 
         let mut data = info.data.clone();
         data.extend(can_wait.then(|| CAN_WAIT_TAG.to_owned()));

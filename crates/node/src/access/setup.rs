@@ -13,7 +13,7 @@ use sinew_peers::{AccessParts, AccessService, Gateway};
 use super::disk::{SIGNATURE, invalid};
 use super::store::FileStore;
 use crate::data_dir::StorageError;
-use crate::{Invalid, Settings, StartError, component_config, former_store, replicated_log};
+use crate::{Invalid, Settings, StartError, component_config, former_store};
 
 #[derive(Debug)]
 pub(crate) struct AccessSetup {
@@ -94,7 +94,7 @@ impl AccessSetup {
             gateway: gateway.clone(),
             dialer: Dialer::new(identity.clone(), component_config::link(settings)),
             store: Arc::new(self.store),
-            awaited_replica_tag: awaits_backup.then_some(replicated_log::NAME),
+            awaits_backup,
         };
         let service = AccessService::start(parts, self.join_file).await;
         let status = service.status();

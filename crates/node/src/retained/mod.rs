@@ -13,7 +13,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use sinew_connection::clock;
 use sinew_observe::{Counter, Readings};
-use sinew_peers::Mesh;
+use sinew_peers::{Mesh, Tag};
 use sinew_pubsub::{PubSub, RetainedStats};
 use tokio::task::{JoinSet, spawn_blocking};
 use tracing::warn;
@@ -85,7 +85,7 @@ impl RetainedValues {
 
         // A realm that has just become small may still have nodes that wait, and these must not wait for each other.
         if let Some(mesh) = mesh.filter(|mesh| mesh.is_large() || self.pubsub.retained_to_hand_over() > 0) {
-            mesh.set_tag(neighbours::CLOSING, Some("1".to_owned()));
+            mesh.set_flag(Tag::RetainedClosing, true);
         }
 
         let confirmed = async {

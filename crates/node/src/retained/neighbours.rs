@@ -3,7 +3,7 @@
 use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};
 
-use sinew_peers::Mesh;
+use sinew_peers::{Mesh, Tag};
 use sinew_pubsub::{PubSub, Replicas};
 use sinew_wire::PeerId;
 use tokio::time::{MissedTickBehavior, interval};
@@ -16,12 +16,8 @@ const ROUND: Duration = Duration::from_secs(10);
 const SEND_RATE: u64 = 256 << 10;
 const SEND_AHEAD: Duration = Duration::from_secs(3_600);
 
-/// The tag of a node that has refused a copy within [`FULL_FOR`]. It cannot pass that value on, so others bypass it.
-const FULL: &str = "retained-full";
+/// For how long a node has the flag [`Tag::RetainedFull`] after it has refused a copy.
 const FULL_FOR: Duration = Duration::from_secs(600);
-
-/// The tag of a node that is closing, and so cannot take over the updates of another one.
-pub(super) const CLOSING: &str = "retained-closing";
 
 pub(super) struct Neighbours {
     mesh: Mesh,
@@ -69,10 +65,11 @@ impl Neighbours {
 
     fn update(&mut self) {
         let members = self.mesh.members_by_age();
-        let neighbours = self.mesh.neighbours_up_to(FULL);
+        let neighbours = self.mesh.neighbours_up_to(Tag::RetainedFull);
 
         // The member that has been running longest is the likeliest to stay.
-        let closing: HashSet<_> = self.mesh.tagged(CLOSING).into_iter().map(|member| member.peer).collect();
+        let closing: HashSet<_> =
+            self.mesh.tagged(Tag::RetainedClosing).into_iter().map(|member| member.peer).collect();
         let heirs = members.iter().copied().filter(|peer| !closing.contains(peer)).collect();
 
         let replicas = Replicas { members, neighbours, heirs };
@@ -116,9 +113,9 @@ impl Neighbours {
         let has_refused = std::mem::replace(&mut self.refused, refused) < refused;
 
         if has_refused && self.mesh.is_large() && self.full_until.replace(now + FULL_FOR).is_none() {
-            self.mesh.set_tag(FULL, Some("1".to_owned()));
+            self.mesh.set_flag(Tag::RetainedFull, true);
         } else if self.full_until.take_if(|until| *until <= now).is_some() {
-            self.mesh.set_tag(FULL, None);
+            self.mesh.set_flag(Tag::RetainedFull, false);
         }
     }
 }

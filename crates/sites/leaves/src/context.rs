@@ -6,7 +6,7 @@ use std::time::Duration;
 use sinew_access::Permit;
 use sinew_core::Budget;
 use sinew_jetstream::JetStream;
-use sinew_peers::Services;
+use sinew_peers::{Services, Tag};
 use sinew_replica::serve::{StoreClient, Streams};
 use sinew_uplink::Standing;
 use sinew_wire::PeerId;
@@ -14,9 +14,6 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::status::Counters;
-
-/// The key of a candidate's [`Standing`] in its record.
-pub(crate) const TAG: &str = "uplink";
 
 /// How long the other nodes may take to confirm a change of subscriptions.
 const SETTLE_TIME: Duration = Duration::from_secs(3);
@@ -64,14 +61,17 @@ impl Context {
 
     pub(crate) fn set_standing(&self, standing: Option<Standing>) {
         if *self.standing.borrow() != standing {
-            self.services.mesh.iter().for_each(|mesh| mesh.set_tag(TAG, standing.as_ref().map(Standing::to_string)));
+            self.services
+                .mesh
+                .iter()
+                .for_each(|mesh| mesh.set_tag(Tag::Uplink, standing.as_ref().map(Standing::to_string)));
             self.standing.send_replace(standing);
         }
     }
 
     /// The other nodes that are up and may dial the hub.
     pub(crate) fn candidates(&self) -> Vec<(PeerId, Standing)> {
-        let tagged = self.services.mesh.iter().flat_map(|mesh| mesh.tagged(TAG));
+        let tagged = self.services.mesh.iter().flat_map(|mesh| mesh.tagged(Tag::Uplink));
         tagged.filter(|node| node.up).filter_map(|node| Some((node.peer, node.value.parse().ok()?))).collect()
     }
 

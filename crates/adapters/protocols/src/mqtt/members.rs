@@ -5,11 +5,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use sinew_peers::Mesh;
+use sinew_peers::{Mesh, Tag};
 use sinew_wire::PeerId;
 use tokio::sync::watch;
 
-const TAG: &str = "mqtt";
 /// The version of what the nodes send each other.
 const VERSION: &str = "1";
 
@@ -30,7 +29,7 @@ pub(super) struct Members {
 impl Members {
     /// Says whether this node takes sessions.
     pub(super) fn announce(mesh: &Mesh, takes_sessions: bool) {
-        mesh.set_tag(TAG, takes_sessions.then(|| VERSION.to_owned()));
+        mesh.set_tag(Tag::Mqtt, takes_sessions.then(|| VERSION.to_owned()));
     }
 
     /// Notes that a member has not answered. One that only this node cannot reach may never count as failed.
@@ -50,7 +49,7 @@ impl Members {
 
     /// Reads the members from the mesh, and returns those that are new.
     pub(super) fn refresh(&self, mesh: &Mesh) -> Vec<PeerId> {
-        let tagged = mesh.tagged(TAG);
+        let tagged = mesh.tagged(Tag::Mqtt);
         let has_failed = tagged.iter().any(|member| !member.up);
 
         let tagged = tagged.into_iter().filter(|member| member.up && member.value == VERSION);

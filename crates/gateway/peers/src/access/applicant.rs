@@ -8,10 +8,10 @@ use sinew_access::Refusal;
 use sinew_access::report::AccessError;
 use sinew_access::request::{Introduction, JoinAnswer, Request};
 use sinew_admission::message::failed;
-use sinew_admission::nodes::REALM_TAG;
 use sinew_admission::{AccessClient, KnownNode};
 use sinew_join::{Applicant, Contacts, Target};
 use sinew_link::Link;
+use sinew_membership::Tag;
 use sinew_wire::PeerId;
 
 use super::state::State;
@@ -48,11 +48,11 @@ impl Applicant for State {
     }
 
     fn members(&self) -> Vec<PeerId> {
-        self.mesh.as_ref().map(|mesh| mesh.live_with(REALM_TAG)).unwrap_or_default()
+        self.mesh.as_ref().map(|mesh| mesh.live_with(Tag::Realm)).unwrap_or_default()
     }
 
     fn has_members(&self) -> bool {
-        self.mesh.as_ref().is_some_and(|mesh| mesh.has_live_with(REALM_TAG))
+        self.mesh.as_ref().is_some_and(|mesh| mesh.has_live_with(Tag::Realm))
     }
 
     fn absent(&self, is_needed: impl Fn(&PeerId) -> bool) -> Vec<Target> {

@@ -9,8 +9,8 @@ use hashbrown::HashSet;
 use rand::seq::IndexedRandom;
 use sinew_access::report::{AccessError, NodeReport};
 use sinew_access::request::{Detail, Request};
-use sinew_admission::nodes::UNCONFIRMED_TAG;
 use sinew_join::Applicant;
+use sinew_membership::Tag;
 use sinew_wire::PeerId;
 use tokio::time::sleep;
 use tracing::debug;
@@ -25,7 +25,7 @@ pub(super) async fn run(state: Arc<State>) {
 
     while !state.is_confirmed() {
         let mut members = state.members();
-        let unconfirmed: HashSet<_> = mesh.tagged(UNCONFIRMED_TAG).iter().map(|member| member.peer).collect();
+        let unconfirmed: HashSet<_> = mesh.tagged(Tag::Unconfirmed).iter().map(|member| member.peer).collect();
         members.retain(|peer| !unconfirmed.contains(peer));
 
         let chosen = members.choose(&mut rand::rng()).copied();

@@ -15,9 +15,9 @@ use sinew_access::{Access, Entry, FIELDS, SignedList, Verb};
 use sinew_admission::KnownNode;
 use sinew_admission::denials::now;
 use sinew_admission::message::failed;
-use sinew_admission::nodes::{REALM_TAG, describe, is_expected};
+use sinew_admission::nodes::{describe, is_expected};
 use sinew_join::Applicant;
-use sinew_membership::{NodeInfo, tags};
+use sinew_membership::{NodeInfo, Tag};
 use sinew_topic::Topic;
 use sinew_wire::PeerId;
 use tokio::time::timeout;
@@ -146,7 +146,7 @@ async fn of_member(state: &State, info: &NodeInfo, request: &Request, limit: Dur
     // The operator turns certificates into lines, so only those that this node has accepted are passed on.
     let is_listed = state.control.nodes.is_listed(node.key);
     node.certificate = node.certificate.filter(|certificate| is_listed && certificate.key == info.peer);
-    if !is_listed || tags::get(info, REALM_TAG).is_none() {
+    if !is_listed || !Tag::Realm.is_in(info) {
         let mut report = empty(node, NodeState::Answered);
         report.clock = now();
         return report;

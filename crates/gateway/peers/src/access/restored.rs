@@ -6,8 +6,9 @@
 use std::sync::Arc;
 
 use sinew_access::Version;
+use sinew_membership::Tag;
 
-use super::state::{BACKUP_TAG, State, blocking};
+use super::state::{State, blocking};
 
 pub(super) async fn follow(state: Arc<State>) {
     let Some(mesh) = &state.mesh else { return };
@@ -18,14 +19,14 @@ pub(super) async fn follow(state: Arc<State>) {
         members.filter(|member| member.up && state.control.nodes.is_listed(member.peer))
     };
 
-    let mut awaited = state.parts.awaited_replica_tag;
+    let mut is_waiting = state.parts.awaits_backup;
     let mut known = None;
     loop {
         // The replicas are read first, so that the version of their backup is never missed.
-        awaited = awaited.filter(|tag| listed(tag).next().is_none());
-        let of_members = listed(BACKUP_TAG).filter_map(|member| parse(&member.value)).max();
-        awaited = awaited.filter(|_| of_members.is_none());
-        let newest = if awaited.is_some() { Version::UNKNOWN } else { of_members.unwrap_or_default() };
+        is_waiting = is_waiting && listed(Tag::Replica).next().is_none();
+        let of_members = listed(Tag::Backup).filter_map(|member| parse(&member.value)).max();
+        is_waiting &= of_members.is_none();
+        let newest = if is_waiting { Version::UNKNOWN } else { of_members.unwrap_or_default() };
 
         if known.replace(newest) != Some(newest) {
             let state = Arc::clone(&state);

@@ -11,10 +11,10 @@ use sinew_access::request::Introduction;
 use sinew_access::{Access, Certificate, JoinFile, NodeAdmission, Realm, Refusal, Spread, Version};
 use sinew_admission::denials::now;
 use sinew_admission::message::{CHANNEL, failed};
-use sinew_admission::nodes::{CERTIFICATE_TAG, REALM_TAG, UNCONFIRMED_TAG, certify};
+use sinew_admission::nodes::certify;
 use sinew_admission::{AccessClient, AccessControl, AccessStore, KnownNode};
 use sinew_link::{Address, Dialer};
-use sinew_membership::traits::UNSAVED_TAG;
+use sinew_membership::Tag;
 use sinew_observe::Counter;
 use sinew_wire::{Control, PeerId};
 use tokio::sync::{Notify, watch};
@@ -22,9 +22,6 @@ use tracing::{info, warn};
 
 use crate::gateway::Gateway;
 use crate::mesh::Mesh;
-
-/// The record's tag for the version of the list in the node's backup, as `SIGNER.VERSION`.
-pub(super) const BACKUP_TAG: &str = "backup";
 
 /// The parts of a node that its [`AccessService`](crate::AccessService) needs.
 #[derive(Debug)]
@@ -51,9 +48,9 @@ pub struct AccessParts {
     pub dialer: Dialer,
     /// Where the list is kept.
     pub store: Arc<dyn AccessStore>,
-    /// Set if the node waits for a restore on another node: the tag of the members that have a replica. The node admits
-    /// no login until it has met such a member, because only that member knows how new the list must be.
-    pub awaited_replica_tag: Option<&'static str>,
+    /// The node waits for a restore on another node. It admits no login until it has met a member with a replica,
+    /// because only that member knows how new the list must be.
+    pub awaits_backup: bool,
 }
 
 /// What the node has derived from its invite.
@@ -135,7 +132,7 @@ impl State {
             problems: Mutex::default(),
             backups: Mutex::new(Backups {
                 own: Version::default(),
-                of_members: parts.awaited_replica_tag.map_or_else(Version::default, |_| Version::UNKNOWN),
+                of_members: if parts.awaits_backup { Version::UNKNOWN } else { Version::default() },
             }),
             confirmed: AtomicBool::new(true),
             closed: AtomicU64::new(0),
@@ -162,9 +159,9 @@ impl State {
             ));
         }
         let certificate = certify(&file.invite, &self.parts.name, self.node);
-        self.set_tag(CERTIFICATE_TAG, certificate.to_string());
+        self.set_tag(Tag::Certificate, certificate.to_string());
         if self.parts.unsaved_key {
-            self.set_tag(UNSAVED_TAG, "key".to_owned());
+            self.mesh.iter().for_each(|mesh| mesh.set_flag(Tag::UnsavedKey, true));
         }
 
         let mut spread = self.spread.blocking_lock();
@@ -187,7 +184,7 @@ impl State {
         self.require_own_backup(stored.of_backup);
         if stored.unconfirmed {
             self.confirmed.store(false, Release);
-            self.set_tag(UNCONFIRMED_TAG, "list".to_owned());
+            self.mesh.iter().for_each(|mesh| mesh.set_flag(Tag::Unconfirmed, true));
         }
 
         let carried = spread.restore(&stored.carried.iter().map(String::as_str).collect::<Vec<_>>());
@@ -257,7 +254,7 @@ impl State {
         let state = Arc::clone(self);
         let confirming = self.update(move |spread| {
             state.confirmed.store(true, Release);
-            state.mesh.iter().for_each(|mesh| mesh.set_tag(UNCONFIRMED_TAG, None));
+            state.mesh.iter().for_each(|mesh| mesh.set_flag(Tag::Unconfirmed, false));
             state.apply(spread.access());
             Ok(())
         });
@@ -274,7 +271,7 @@ impl State {
     fn require_own_backup(&self, version: Version) {
         self.backups.lock().own = version;
         if version != Version::default() {
-            self.set_tag(BACKUP_TAG, format!("{}.{}", version.signer, version.list));
+            self.set_tag(Tag::Backup, format!("{}.{}", version.signer, version.list));
         }
     }
 
@@ -319,7 +316,7 @@ impl State {
         let is_trusted = self.is_confirmed() || self.parts.trusts_join_file || stays_open;
         let enforced = if is_trusted { enforced } else { enforced.unconfirmed() };
         self.control.shared().replace(if is_expelled { enforced.expelled() } else { enforced });
-        self.set_tag(REALM_TAG, joined.realm.root().to_string());
+        self.set_tag(Tag::Realm, joined.realm.root().to_string());
         self.problems.lock().load = None;
         self.closed.store(0, Relaxed);
         self.control.denials.remove_allowed(access);
@@ -352,9 +349,9 @@ impl State {
         Ok(Control::NodeProof { proof: proof.ok_or(Refusal::NoList)?.to_string(), certificate })
     }
 
-    fn set_tag(&self, key: &'static str, value: String) {
+    fn set_tag(&self, tag: Tag, value: String) {
         if let Some(mesh) = &self.mesh {
-            mesh.set_tag(key, Some(value));
+            mesh.set_tag(tag, Some(value));
         }
     }
 

@@ -10,9 +10,9 @@ use sinew_access::report::AccessError;
 use sinew_access::request::Request;
 use sinew_admission::denials::now;
 use sinew_admission::message::OVERLAY_PREFIX;
-use sinew_admission::nodes::REALM_TAG;
 use sinew_connection::sleep_until;
 use sinew_join::Applicant;
+use sinew_membership::Tag;
 use sinew_overlay::MAX_MESSAGE;
 use sinew_wire::PeerId;
 use tokio::sync::mpsc;
@@ -58,7 +58,7 @@ pub(super) async fn run(state: Arc<State>, mut messages: mpsc::Receiver<(PeerId,
 
 /// The members with which this node compares its list. Each passes a change on, so the neighbours are enough.
 fn partners(state: &State) -> Vec<PeerId> {
-    state.mesh.as_ref().and_then(|mesh| mesh.neighbours_with(REALM_TAG)).unwrap_or_else(|| state.members())
+    state.mesh.as_ref().and_then(|mesh| mesh.neighbours_with(Tag::Realm)).unwrap_or_else(|| state.members())
 }
 
 async fn receive(state: &Arc<State>, from: PeerId, message: String) {

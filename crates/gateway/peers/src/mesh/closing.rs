@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hashbrown::HashMap;
+use sinew_membership::Tag;
 use sinew_pubsub::Remote;
 use sinew_wire::PeerId;
 use tokio::time::{sleep, timeout};
@@ -12,7 +13,7 @@ use tracing::warn;
 use super::Mesh;
 use crate::realm::config::LEAVE_TIME;
 use crate::realm::driver::{Command, request};
-use crate::realm::farewell::{self, Gaps};
+use crate::realm::farewell::Gaps;
 
 /// How often a drain checks whether everything is flushed.
 const DRAIN_POLL: Duration = Duration::from_millis(10);
@@ -98,7 +99,7 @@ impl Mesh {
             undelivered.patterns.iter().for_each(|pattern| gaps.insert(remote.node(), pattern));
         }
         if let Some(gaps) = gaps.to_tag() {
-            self.set_tag(farewell::TAG, Some(gaps));
+            self.set_tag(Tag::Gaps, Some(gaps));
         }
         discarded
     }

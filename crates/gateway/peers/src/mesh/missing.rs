@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{StreamExt, stream};
+use sinew_membership::Trait;
 use sinew_membership::knowledge::{Knowledge, Memory, MissingMember};
-use sinew_membership::traits;
 use sinew_wire::PeerId;
 use tokio::sync::watch;
 use tracing::info;
@@ -59,12 +59,12 @@ impl Mesh {
 
     /// Tells the members that another program uses this node, which may so have any name if it is cut off.
     pub(crate) fn note_outside_client(&self) {
-        self.context.set_trait(traits::OWN_CLIENTS, false);
+        self.context.set_trait(Trait::OwnClients, false);
     }
 
     /// Tells the members that this node will not return after its drain.
     pub fn retire(&self) {
-        self.context.set_trait(traits::RETIRED, true);
+        self.context.set_trait(Trait::Retired, true);
     }
 
     /// The nodes that are not up and that something waits for, with their names: the [missing](Self::missing) ones, and

@@ -1,6 +1,6 @@
 //! The members through which this node spreads something that not every member passes on.
 
-use sinew_membership::{neighbours_among, tags};
+use sinew_membership::{Tag, neighbours_among};
 use sinew_wire::PeerId;
 
 use super::Mesh;
@@ -16,9 +16,9 @@ impl Mesh {
 
     /// This node's neighbours, and the members behind each neighbour that has the tag `unless`.
     /// `None` in a small realm, where all members are neighbours.
-    pub fn neighbours_up_to(&self, unless: &str) -> Option<Vec<PeerId>> {
+    pub fn neighbours_up_to(&self, unless: Tag) -> Option<Vec<PeerId>> {
         let records = self.is_large().then(|| self.records())?;
-        let members = records.iter().map(|record| (record.peer(), tags::get(&record.info, unless).is_none()));
+        let members = records.iter().map(|record| (record.peer(), !unless.is_in(&record.info)));
         Some(neighbours_among(self.pubsub.node(), &members.collect::<Vec<_>>()))
     }
 }

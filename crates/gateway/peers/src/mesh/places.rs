@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use sinew_membership::{NodeInfo, tags};
+use sinew_membership::NodeInfo;
 use sinew_overlay::Rank;
 use sinew_wire::PeerId;
 
@@ -44,7 +44,7 @@ impl Mesh {
         NodeInfo {
             peer: context.peer,
             epoch: context.epoch(),
-            data: tags::append(Vec::new(), &own_tags),
+            data: own_tags.after(Vec::new()),
             mesh: context.overlay.listen_addresses(),
             region: String::new(),
             features: 0,

@@ -11,7 +11,7 @@ use sinew_connection::{
     overflow, sleep_until, write_paced,
 };
 use sinew_link::{BlackHole, LinkError, Signs};
-use sinew_membership::tags;
+use sinew_membership::Tag;
 use sinew_observe::next_tick;
 use sinew_overlay::Path;
 use sinew_pubsub::{Congestion, Inbound};
@@ -97,7 +97,7 @@ pub(crate) async fn run(context: &Arc<Context>, opened: Opened) {
             end
         }
     };
-    info!(peer = %member.peer.short(), name = tags::name(&member.record.load().info), path = %info.path, %end, lasted = ?info.since.elapsed(), "link to a node ended");
+    info!(peer = %member.peer.short(), name = Tag::Name.of(&member.record.load().info), path = %info.path, %end, lasted = ?info.since.elapsed(), "link to a node ended");
     context.pool.ended(member.peer, link, &end, count(context, &end, &close)).await;
     if let Some(guard) = guard {
         guard.deliver_blocked(&context.stop).await;
@@ -405,7 +405,7 @@ impl Session<'_> {
         let Some(Congestion { topic, bytes, waited }) = self.inbound.review_backlog(Instant::now()) else { return };
         warn!(
             peer = %self.member.peer.short(),
-            name = tags::name(&self.member.record.load().info),
+            name = Tag::Name.of(&self.member.record.load().info),
             topic,
             queued_bytes = bytes,
             waited_s = waited.as_secs(),

@@ -8,8 +8,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use sinew_membership::tags::{self, Tags};
-use sinew_membership::{NodeInfo, traits};
+use sinew_membership::{NodeInfo, Tag, Tags, Trait};
 use sinew_overlay::{Approach, Nat, OverlayPeer, Rank, Status, client_addresses, is_public_address, is_websocket};
 use sinew_wire::PeerId;
 
@@ -18,34 +17,24 @@ use crate::realm::context::Context;
 /// Well below the time after which an unused connection is closed.
 pub(super) const INTERVAL: Duration = Duration::from_secs(5);
 
-const TAG: &str = "via";
-
-/// The public address of the NAT that the node is behind.
-const ROUTER: &str = "router";
-
 const ANCHORS: usize = 2;
 
 /// What a record says about the ways to its node.
 pub(super) fn of(info: &NodeInfo) -> Approach {
-    let named = tags::get(info, TAG).into_iter().flat_map(|list| list.split(','));
+    let named = Tag::Anchors.of(info).into_iter().flat_map(|list| list.split(','));
     let anchors = named.take(ANCHORS).filter_map(|id| id.parse().ok()).collect();
 
-    Approach {
-        rank: rank(info),
-        anchors,
-        is_thin: traits::has(info, traits::THIN),
-        clients: client_addresses(&info.data),
-    }
+    Approach { rank: rank(info), anchors, is_thin: Trait::Thin.is_in(info), clients: client_addresses(&info.data) }
 }
 
 pub(crate) fn rank(info: &NodeInfo) -> Rank {
     // Behind a NAT, a public address in the record may be a punched hole, or an IPv6 address behind the same firewall.
     let is_public = match router(info) {
-        Some(_) => traits::has(info, traits::PUBLIC),
+        Some(_) => Trait::Public.is_in(info),
         None => info.mesh.iter().any(|address| is_public_address(address)),
     };
 
-    if traits::has(info, traits::RELAY) {
+    if Trait::Relay.is_in(info) {
         Rank::Relay
     } else if cannot_be_dialled(info) {
         Rank::Hidden
@@ -57,25 +46,20 @@ pub(crate) fn rank(info: &NodeInfo) -> Rank {
 }
 
 pub(crate) fn router(info: &NodeInfo) -> Option<IpAddr> {
-    tags::get(info, ROUTER)?.parse().ok()
+    Tag::Router.of(info)?.parse().ok()
 }
 
 /// Brings the tags up to date that say where this node is. Returns whether they have changed.
 pub(crate) fn describe_place(context: &Context, status: &Status, tags: &mut Tags) -> bool {
     let router = context.overlay.router().map(|router| router.to_string());
-    let mut has_changed = traits::set(tags, traits::RELAY, context.overlay.is_relay());
-    has_changed |= traits::set(tags, traits::PUBLIC, router.is_some() && status.nat == Nat::Public);
-
-    let before = match &router {
-        Some(router) => tags.insert(ROUTER, router.clone()),
-        None => tags.remove(ROUTER),
-    };
-    has_changed || before != router
+    let mut has_changed = tags.set_trait(Trait::Relay, context.overlay.is_relay());
+    has_changed |= tags.set_trait(Trait::Public, router.is_some() && status.nat == Nat::Public);
+    has_changed | tags.set(Tag::Router, router)
 }
 
 /// Whether the node has said that it cannot be dialled from outside its own network.
 pub(crate) fn cannot_be_dialled(info: &NodeInfo) -> bool {
-    tags::get(info, TAG).is_some()
+    Tag::Anchors.is_in(info)
 }
 
 /// Chooses and publishes this node's anchors. Returns the members to contact: these, and a candidate if one is missing.
@@ -96,10 +80,7 @@ pub(super) fn review(context: &Context, turn: usize) -> Vec<PeerId> {
     let mut anchors: Vec<PeerId> = direct.iter().take(ANCHORS).map(|peer| peer.peer).collect();
 
     let list = anchors.iter().map(PeerId::to_string).collect::<Vec<_>>().join(",");
-    context.tags.send_if_modified(|tags| match is_hidden {
-        true => tags.insert(TAG, list.clone()) != Some(list),
-        false => tags.remove(TAG).is_some(),
-    });
+    context.tags.send_if_modified(|tags| tags.set(Tag::Anchors, is_hidden.then_some(list)));
 
     // In a small realm all members stay connected anyway.
     if !is_large {

@@ -13,8 +13,7 @@ use sinew_connection::{Channel, Greeting};
 use sinew_join::Arrival;
 use sinew_link::Link;
 use sinew_membership::knowledge::{Knowledge, Probes, Subscriptions};
-use sinew_membership::tags::{self, Tags};
-use sinew_membership::{NodeInfo, traits};
+use sinew_membership::{NodeInfo, Tag, Tags, Trait};
 use sinew_observe::{Counter, Metrics, Pulse};
 use sinew_overlay::{Overlay, Path};
 use sinew_pubsub::{LostNode, PubSub};
@@ -106,21 +105,19 @@ impl Context {
         (calls, discovery, knowledge): (Calls, Discovery, watch::Sender<Knowledge>),
         metrics: Metrics,
     ) -> Self {
-        let mut first_tags = tags::initial(&config.name);
-        first_tags.extend(config.access.first_tags.clone());
-        if config.join.uses_mdns || config.join.local_nodes.is_some() {
-            first_tags.insert(tags::JOINING, "1".to_owned());
-        }
+        let mut first_tags = config.access.first_tags.clone();
+        first_tags.set(Tag::Name, Some(config.name.clone()).filter(|name| !name.is_empty()));
+        first_tags.set_flag(Tag::Joining, config.join.uses_mdns || config.join.local_nodes.is_some());
 
         let now = Instant::now();
         knowledge.send_modify(|knowledge| {
             knowledge.start(config.membership.forget_down, config.is_embedded);
             config.join.remembered.iter().for_each(|former| knowledge.remember(former.peer, &former.memory, now));
             knowledge.review(Probes::default(), now);
-            traits::set(&mut first_tags, traits::CUT_OFF, knowledge.lacks_half());
+            first_tags.set_trait(Trait::CutOff, knowledge.lacks_half());
         });
-        traits::set(&mut first_tags, traits::SAVED_KEY, config.has_saved_key);
-        traits::set(&mut first_tags, traits::OWN_CLIENTS, !config.expects_clients);
+        first_tags.set_trait(Trait::SavedKey, config.has_saved_key);
+        first_tags.set_trait(Trait::OwnClients, !config.expects_clients);
 
         Self {
             peer: info.peer,
@@ -186,9 +183,9 @@ impl Context {
         });
     }
 
-    /// Sets or removes one of the [`traits`] in this node's record.
-    pub(crate) fn set_trait(&self, word: &str, is_set: bool) {
-        self.tags.send_if_modified(|tags| traits::set(tags, word, is_set));
+    /// Sets or removes a trait in this node's record.
+    pub(crate) fn set_trait(&self, which: Trait, is_set: bool) {
+        self.tags.send_if_modified(|tags| tags.set_trait(which, is_set));
     }
 
     /// The epoch in this node's record. The membership raises it if the clock went back and other nodes know a later

@@ -5,11 +5,8 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use sinew_membership::{NodeInfo, tags};
+use sinew_membership::{NodeInfo, Tag};
 use sinew_wire::PeerId;
-
-/// The tag in the last record of a node.
-pub(crate) const TAG: &str = "gaps";
 
 const BYTES: usize = 128;
 
@@ -24,7 +21,7 @@ impl Gaps {
 
     /// `None` if the record reports no gaps.
     pub(crate) fn of(info: &NodeInfo) -> Option<Self> {
-        let bytes = URL_SAFE_NO_PAD.decode(tags::get(info, TAG)?).ok()?;
+        let bytes = URL_SAFE_NO_PAD.decode(Tag::Gaps.of(info)?).ok()?;
         bytes.try_into().ok().map(Self)
     }
 
@@ -52,7 +49,7 @@ fn bits(node: PeerId, pattern: &str) -> [usize; 3] {
 
 #[cfg(test)]
 mod tests {
-    use sinew_membership::MAX_ADDRESS;
+    use sinew_membership::Tags;
 
     use super::*;
 
@@ -63,13 +60,14 @@ mod tests {
         assert_eq!(gaps.to_tag(), None);
 
         gaps.insert(first, "fleet.stop");
-        let entry = format!("{TAG}={}", gaps.to_tag().unwrap());
-        assert!(entry.len() <= MAX_ADDRESS);
+        let mut tags = Tags::default();
+        tags.set(Tag::Gaps, gaps.to_tag());
+        assert_eq!(tags.invalid().count(), 0);
 
         let info = NodeInfo {
             peer: second,
             epoch: 1,
-            data: vec![entry],
+            data: tags.after(Vec::new()),
             mesh: Vec::new(),
             region: String::new(),
             features: 0,

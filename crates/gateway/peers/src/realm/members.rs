@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use hashbrown::{HashMap, HashSet};
 use parking_lot::{Mutex, RwLock};
-use sinew_membership::{Record, tags};
+use sinew_membership::{Record, Tag};
 use sinew_wire::PeerId;
 use tokio::sync::{Notify, watch};
 
@@ -21,7 +21,7 @@ const PAUSE_PER_MEMBER: Duration = Duration::from_millis(2);
 pub(crate) struct Members {
     up: RwLock<HashMap<PeerId, Arc<Member>>>,
     /// The members that have a tag, for each tag that has been asked for. Locked before `up`.
-    by_tag: Mutex<HashMap<String, HashSet<PeerId>>>,
+    by_tag: Mutex<HashMap<Tag, HashSet<PeerId>>>,
     /// Wakes the callers of [`Self::known`].
     changed: Notify,
     pending: Mutex<MemberChanges>,
@@ -66,16 +66,16 @@ impl Members {
     }
 
     /// The members that have this tag.
-    pub(crate) fn with_tag(&self, key: &str) -> Vec<Arc<Member>> {
-        self.read_tagged(key, |tagged| tagged.iter().filter_map(|peer| self.get(peer)).collect())
+    pub(crate) fn with_tag(&self, tag: Tag) -> Vec<Arc<Member>> {
+        self.read_tagged(tag, |tagged| tagged.iter().filter_map(|peer| self.get(peer)).collect())
     }
 
     /// Reads the ids of the members that have this tag. Only the first call for a tag reads all members.
-    pub(crate) fn read_tagged<T>(&self, key: &str, read: impl FnOnce(&HashSet<PeerId>) -> T) -> T {
+    pub(crate) fn read_tagged<T>(&self, tag: Tag, read: impl FnOnce(&HashSet<PeerId>) -> T) -> T {
         let mut by_tag = self.by_tag.lock();
 
-        let scan = || self.up.read().values().filter(|member| has_tag(member, key)).map(|member| member.peer).collect();
-        read(by_tag.entry_ref(key).or_insert_with(scan))
+        let scan = || self.up.read().values().filter(|member| has_tag(member, tag)).map(|member| member.peer).collect();
+        read(by_tag.entry(tag).or_insert_with(scan))
     }
 
     /// Adds a member, replacing one with the same id.
@@ -102,8 +102,8 @@ impl Members {
         let mut up = self.up.write();
         let outcome = change(&mut up);
 
-        for (key, tagged) in by_tag.iter_mut() {
-            if up.get(&peer).is_some_and(|member| has_tag(member, key)) {
+        for (&tag, tagged) in by_tag.iter_mut() {
+            if up.get(&peer).is_some_and(|member| has_tag(member, tag)) {
                 tagged.insert(peer);
             } else {
                 tagged.remove(&peer);
@@ -170,6 +170,6 @@ impl Members {
     }
 }
 
-fn has_tag(member: &Member, key: &str) -> bool {
-    tags::get(&member.record.load().info, key).is_some()
+fn has_tag(member: &Member, tag: Tag) -> bool {
+    tag.is_in(&member.record.load().info)
 }

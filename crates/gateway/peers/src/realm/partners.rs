@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use sinew_membership::tags;
+use sinew_membership::Tag;
 use sinew_wire::PeerId;
 
 use crate::realm::context::Context;
@@ -11,9 +11,6 @@ use crate::realm::member::Member;
 /// For how long a member stays a partner after it has come up, and after the last message or call.
 const RECENT: Duration = Duration::from_secs(10);
 
-/// The tag of a node with a replica of the store.
-pub(super) const REPLICA: &str = "log0";
-
 /// The members that this node exchanges traffic with, and the other replicas if it has one.
 pub(super) fn of(context: &Context, now: Instant) -> Vec<PeerId> {
     // A large realm has connections only between neighbours, so it leaves all probes to these.
@@ -21,11 +18,11 @@ pub(super) fn of(context: &Context, now: Instant) -> Vec<PeerId> {
         return Vec::new();
     }
 
-    let has_replica = context.tags.borrow().contains_key(REPLICA);
+    let has_replica = context.tags.borrow().has(Tag::Replica);
     let is_partner = |member: &Member| {
         now < member.activity.last_of_clients() + RECENT
             || member.is_busy()
-            || (has_replica && tags::get(&member.record.load().info, REPLICA).is_some())
+            || (has_replica && Tag::Replica.is_in(&member.record.load().info))
     };
 
     context.members.list().iter().filter(|member| is_partner(member)).map(|member| member.peer).collect()

@@ -297,8 +297,9 @@ async fn a_channel_carries_messages_of_any_size_until_its_member_leaves() {
     assert_eq!(open().await.unwrap_err(), sinew_peers::ChannelError::Unsupported);
     let (accepted, mut incoming) = tokio::sync::mpsc::channel(1);
     accepting.mesh.on_channel("test", move |channel| accepted.try_send(channel).unwrap());
-    accepting.mesh.set_tag("test", Some("yes".to_owned()));
-    eventually("the tag", || dialling.mesh.tagged("test").iter().any(|member| member.value == "yes")).await;
+    accepting.mesh.set_tag(sinew_peers::Tag::Roster, Some("yes".to_owned()));
+    eventually("the tag", || dialling.mesh.tagged(sinew_peers::Tag::Roster).iter().any(|member| member.value == "yes"))
+        .await;
 
     let (mut ours, mut theirs) = (open().await.unwrap(), incoming.recv().await.unwrap());
     for size in [0, 1, 16_383, 16_384, 1_000_000] {
@@ -318,8 +319,11 @@ async fn the_first_message_is_forwarded_after_the_member_has_changed_its_record(
     let mut subscriber = listening.client(1);
     subscriber.subscribe(1, "a", Policy::DropOldest);
     for value in ["1", "2", "3"] {
-        listening.mesh.set_tag("test", Some(value.to_owned()));
-        eventually("the tag", || publishing.mesh.tagged("test").iter().any(|member| member.value == value)).await;
+        listening.mesh.set_tag(sinew_peers::Tag::Roster, Some(value.to_owned()));
+        eventually("the tag", || {
+            publishing.mesh.tagged(sinew_peers::Tag::Roster).iter().any(|member| member.value == value)
+        })
+        .await;
     }
     listening.settled(1).await;
     let mut publisher = publishing.client(1);

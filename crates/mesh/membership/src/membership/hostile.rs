@@ -7,12 +7,13 @@ use ring::signature::{Ed25519KeyPair, KeyPair};
 use sinew_wire::{Features, PeerId, TooOld};
 
 use super::Membership;
+use super::own::LocalNode;
 use crate::packet::{self, Header, Packet, State, SwimId, Update};
-use crate::record::{DOMAIN, Draft, MAX_COUNT, fill_response};
+use crate::record::{DOMAIN, Draft, MAX_COUNT, UnverifiedRecord, fill_response};
 use crate::state::{self, Change};
 use crate::wire::{self, Blob, Holds, Message, Page, Request, Response, StateCopy};
 use crate::{
-    Event, Interest, Key, MAX_MESSAGE, MAX_RECORD, MembershipConfig, NodeInfo, Output, Refused, Signer, Value,
+    Event, Interest, Key, MAX_MESSAGE, MAX_RECORD, MembershipConfig, NodeInfo, Output, Refused, Signer, Value, tags,
 };
 
 /// A real key.
@@ -184,6 +185,33 @@ fn an_unknown_field_is_signed_and_bounded_too() {
         with_record(Blob(bytes.into()))
     });
     refuses("too_large", |key| with_record(Blob(extended(key, &[0; MAX_RECORD]).into())));
+}
+
+#[test]
+fn all_tags_fit_into_the_largest_record() {
+    let (now, key) = (now(), Key25519::new(2));
+    let realm = "r".repeat(sinew_wire::MAX_REALM);
+    let config = MembershipConfig { inline_bytes: MAX_RECORD, can_wait: true, ..MembershipConfig::new(&realm) };
+
+    // Addresses of some length fill each list to its last entry, and those of another length to its last byte.
+    for len in 1..=crate::MAX_ADDRESS {
+        let (tags, addresses) = (tags::tests::largest(), vec!["a".repeat(len); 100]);
+        let (data, region) = (tags.after(addresses.clone()), "r".repeat(crate::MAX_REGION));
+        let mut own =
+            LocalNode::new(&config, NodeInfo { data, mesh: addresses, region, ..info(key.peer(), 1) }, &key, now);
+        for number in 0..10 {
+            let service = Key::Service(format!("{number:0208}"));
+            own.published.set(service, Some(Value::Service(Default::default())), &config).expect("it has room");
+        }
+        own.set_digests(true);
+        own.sign(&config, &key, now);
+
+        let unverified = UnverifiedRecord::peek(&own.record().signed).expect("it is not too large");
+        let read = unverified.check(&realm, &crate::Ed25519).expect("it is valid");
+        assert!(read.can_wait && read.digest.is_some() && read.changes.len() == 8);
+        assert!(tags::tests::RELEASED.iter().all(|(tag, _)| tag.is_in(&read.info)));
+        assert!(len > 40 || read.info.data.len() == tags::tests::RELEASED.len() + 5, "addresses of {len} bytes");
+    }
 }
 
 #[test]

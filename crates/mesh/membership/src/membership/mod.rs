@@ -260,8 +260,8 @@ impl Membership {
         self.requests.get(&request).map_or(Duration::ZERO, |ask| ask.deadline.saturating_duration_since(now))
     }
 
-    /// Updates this node's addresses. Omits those beyond [`crate::MAX_ADDRESSES`] or longer than
-    /// [`crate::MAX_ADDRESS`], which other nodes would refuse.
+    /// Updates this node's addresses. Omits those that other nodes would refuse, or that its record has no room for.
+    /// The result of [`crate::Tags::after`] always fits.
     pub fn set_addresses(&mut self, data: Vec<String>, mesh: Vec<String>, now: Instant) {
         if self.own.set_addresses(data, mesh) {
             // The first member may be about to ask for the record.

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use super::member::identity;
 use crate::packet::SwimId;
 use crate::published::Published;
-use crate::record::{Draft, MAX_COUNT};
-use crate::{MAX_ADDRESS, MAX_ADDRESSES, MAX_RECORD, MAX_REGION, MembershipConfig, NodeInfo, Record, Signer};
+use crate::record::{Draft, ListRoom, MAX_COUNT};
+use crate::{MAX_RECORD, MAX_REGION, MembershipConfig, NodeInfo, Record, Signer};
 
 /// Minimum time between two refutations, so that false claims of this node's death cannot keep it busy.
 const RENEWAL_GAP: Duration = Duration::from_millis(250);
@@ -43,8 +43,8 @@ impl LocalNode {
     pub(super) fn new(config: &MembershipConfig, info: NodeInfo, signer: &dyn Signer, now: Instant) -> Self {
         let info = NodeInfo {
             epoch: info.epoch.min(MAX_COUNT / 2),
-            data: fitting(info.data),
-            mesh: fitting(info.mesh),
+            data: fitting(info.data, ListRoom::DATA),
+            mesh: fitting(info.mesh, ListRoom::MESH),
             region: if info.region.len() > MAX_REGION { String::new() } else { info.region },
             ..info
         };
@@ -98,7 +98,7 @@ impl LocalNode {
 
     /// Returns whether the addresses changed.
     pub(super) fn set_addresses(&mut self, data: Vec<String>, mesh: Vec<String>) -> bool {
-        let (data, mesh) = (fitting(data), fitting(mesh));
+        let (data, mesh) = (fitting(data, ListRoom::DATA), fitting(mesh, ListRoom::MESH));
         if self.info.data == data && self.info.mesh == mesh {
             return false;
         }
@@ -152,16 +152,7 @@ fn draft<'a>(
     }
 }
 
-/// Drops the addresses that other nodes would refuse. Each of the two lists may use a quarter of a record.
-fn fitting(mut addresses: Vec<String>) -> Vec<String> {
-    const ROOM: usize = 2 << 10;
-    addresses.retain(|address| address.len() <= MAX_ADDRESS && !address.chars().any(char::is_control));
-    addresses.truncate(MAX_ADDRESSES);
-    let mut room = ROOM;
-    addresses.retain(|address| {
-        let left = room.checked_sub(address.len() + 8);
-        room = left.unwrap_or(room);
-        left.is_some()
-    });
-    addresses
+/// Drops the addresses that other nodes would refuse.
+fn fitting(addresses: Vec<String>, mut room: ListRoom) -> Vec<String> {
+    room.fill(addresses)
 }

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use sinew_admission::AccessControl;
 use sinew_observe::wall_clock_ms;
-use sinew_peers::{AskError, Effort, Exchange, Subject, Tagged};
+use sinew_peers::{AskError, Effort, Exchange, Subject, Tag, Tagged};
 use sinew_uplink::State;
 use sinew_wire::PeerId;
 use sinew_wire::stream::CopyHealth;
@@ -23,9 +23,6 @@ use super::file;
 use super::presence::{Presence, View, tag_of, view_of};
 use crate::context::Context;
 use crate::status::LinkStatus;
-
-/// In the record of a node that has had leaves. Its value changes with the node's [`View`].
-const TAG: &str = "roster";
 
 const SUBJECT: Subject = Subject { channel: "roster", step: Duration::from_secs(10), max_answering: 64 };
 const MAX_ANSWER_BYTES: usize = 256 << 20;
@@ -119,7 +116,7 @@ impl Roster {
             let new_tag = has_had_leaves.then(|| tag_of(&view));
             if tag != new_tag {
                 tag = new_tag;
-                self.parts.context.services.mesh.iter().for_each(|mesh| mesh.set_tag(TAG, tag.clone()));
+                self.parts.context.services.mesh.iter().for_each(|mesh| mesh.set_tag(Tag::Roster, tag.clone()));
             }
             self.publish(view).await;
 
@@ -140,7 +137,7 @@ impl Roster {
 
     /// The other nodes that have had leaves.
     fn others(&self) -> Vec<Tagged> {
-        self.parts.context.services.mesh.as_ref().map(|mesh| mesh.tagged(TAG)).unwrap_or_default()
+        self.parts.context.services.mesh.as_ref().map(|mesh| mesh.tagged(Tag::Roster)).unwrap_or_default()
     }
 
     /// Tells this node's clients which leaves are up, after asking the nodes at which that has changed.

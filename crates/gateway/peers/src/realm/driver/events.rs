@@ -4,9 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use sinew_join::DEPARTURES;
 use sinew_membership::knowledge::{Subscriptions, Traits, USUAL_DELAY};
-use sinew_membership::{DownReason, Event, Interest, Key, Record, ServiceSummary, Value, tags, traits};
+use sinew_membership::{DownReason, Event, Interest, Key, Record, ServiceSummary, Tag, Trait, Value, tags};
 use sinew_pubsub::NodeInterest;
 use sinew_services::find::WATCHING;
 use sinew_topic::Pattern;
@@ -48,7 +47,7 @@ impl Driver {
 
     fn up(&mut self, record: Arc<Record>) {
         let peer = record.info.peer;
-        info!(peer = %peer.short(), name = tags::name(&record.info), epoch = record.info.epoch, region = %record.info.region, "a node is up");
+        info!(peer = %peer.short(), name = Tag::Name.of(&record.info), epoch = record.info.epoch, region = %record.info.region, "a node is up");
         self.context.overlay.add_addresses(peer, &record.info.mesh);
         let remote = self.pubsub.add_remote(peer);
         let inbound = self.pubsub.inbound(&remote);
@@ -57,7 +56,7 @@ impl Driver {
 
     /// A node is too old to be a member. It counts as missing while it runs, because it may have any service.
     fn refused(&mut self, record: &Record, is_new: bool) {
-        let (peer, name) = (record.peer(), tags::name(&record.info));
+        let (peer, name) = (record.peer(), Tag::Name.of(&record.info));
         let traits = Traits { name: name.unwrap_or_default().to_owned(), ..Traits::default() };
         self.context.learn(|knowledge| knowledge.refused(peer, traits, Instant::now()));
         self.is_review_due = true;
@@ -83,7 +82,7 @@ impl Driver {
         self.membership.set_connecting(member.peer, self.context.overlay.path(&member.peer).is_none());
 
         let record = member.record.load();
-        let traits = traits::of(&record.info, self.context.socket_of(&member).is_some());
+        let traits = tags::traits(&record.info, self.context.socket_of(&member).is_some());
         self.context.learn(|knowledge| knowledge.came_up(member.peer, traits, record.version, Instant::now()));
         self.is_review_due = true;
         drop(record);
@@ -99,10 +98,10 @@ impl Driver {
     fn back(&mut self, record: Arc<Record>) {
         let peer = record.info.peer;
         let Some(before) = self.away.remove(&peer) else { return self.up(record) };
-        info!(peer = %peer.short(), name = tags::name(&record.info), epoch = record.info.epoch, "a node is back");
+        info!(peer = %peer.short(), name = Tag::Name.of(&record.info), epoch = record.info.epoch, "a node is back");
         self.context.overlay.add_addresses(peer, &record.info.mesh);
         self.pubsub.remote_back(&before.remote);
-        if tags::get(&record.info, DEPARTURES) != tags::get(&before.record.load().info, DEPARTURES) {
+        if Tag::Departures.of(&record.info) != Tag::Departures.of(&before.record.load().info) {
             self.pubsub.report_gap(|_| true);
         }
         self.context.members.faults.fetch_add(1, Ordering::Relaxed);
@@ -185,11 +184,11 @@ impl Driver {
             self.context.overlay.add_addresses(peer, &record.info.mesh);
         }
         self.context.overlay.member_up(peer, anchors::of(&record.info));
-        if traits::has(&record.info, traits::THIN) != traits::has(&before.info, traits::THIN) {
+        if Trait::Thin.is_in(&record.info) != Trait::Thin.is_in(&before.info) {
             self.review_path(peer);
         }
         if before.info.data != record.info.data {
-            self.context.note(|knowledge| knowledge.updated(&peer, traits::of(&record.info, false)));
+            self.context.note(|knowledge| knowledge.updated(&peer, tags::traits(&record.info, false)));
             self.is_review_due = true;
             self.context.members.mark_changed(peer);
         }
@@ -198,7 +197,7 @@ impl Driver {
     /// `reason` is `None` when this node itself stops.
     pub(super) fn down(&mut self, peer: PeerId, reason: Option<DownReason>) {
         let Some(member) = self.context.members.get(&peer) else { return };
-        info!(peer = %peer.short(), name = tags::name(&member.record.load().info), reason = reason.map(tracing::field::debug), "a node is gone");
+        info!(peer = %peer.short(), name = Tag::Name.of(&member.record.load().info), reason = reason.map(tracing::field::debug), "a node is gone");
         // Set before the removal, which makes the pool close the link.
         member.left.store(reason == Some(DownReason::Left), Ordering::Release);
         // Also before it, so that no publish matches a member that is shown as gone.
@@ -231,7 +230,7 @@ impl Driver {
 
         if matches!(reason, Some(DownReason::Left | DownReason::Restarted)) && self.context.knowledge().is_cut_off() {
             let departures = self.absence.count_departure();
-            self.context.tags.send_modify(|tags| _ = tags.insert(DEPARTURES, departures));
+            self.context.tags.send_modify(|tags| _ = tags.set(Tag::Departures, Some(departures)));
         }
     }
 

@@ -14,7 +14,7 @@ use sinew_admission::message::OVERLAY_PREFIX;
 use sinew_connection::sleep_until;
 use sinew_join::{Absence, FirstMember};
 use sinew_membership::knowledge::Requests;
-use sinew_membership::{Membership, Output, traits};
+use sinew_membership::{Membership, Output, Trait};
 use sinew_overlay::{self as overlay, Purpose, RequestError};
 use sinew_pubsub::{Overlooked, PubSub};
 use sinew_services::find::LocalChanges;
@@ -202,7 +202,7 @@ impl Driver {
         // The first record that the others get must already say so, because they dial this node at once.
         let is_thin = self.context.overlay.is_link_thin();
         if std::mem::replace(&mut self.is_thin, is_thin) != is_thin {
-            self.context.set_trait(traits::THIN, is_thin);
+            self.context.set_trait(Trait::Thin, is_thin);
             self.membership.set_link_thin(is_thin);
             self.set_addresses();
 
@@ -424,7 +424,7 @@ impl Driver {
 
         self.context.tell_lost_nodes(&self.pubsub, now);
         self.pubsub.set_cut_off(may_lack_values);
-        self.context.set_trait(traits::CUT_OFF, lacks_half);
+        self.context.set_trait(Trait::CutOff, lacks_half);
         if is_cut_off {
             self.absence.note_cut_off(now);
         }

@@ -2,21 +2,27 @@
 
 use std::time::Instant;
 
-use sinew_membership::{Interest, Key, MAX_GROUPS, ServiceSummary, Value, tags};
+use sinew_membership::{Interest, Key, MAX_GROUPS, ServiceSummary, Tag, Value};
 use sinew_pubsub::NodeInterest;
 use tracing::warn;
 
 use super::Driver;
-use crate::realm::partners::REPLICA;
 
 impl Driver {
     pub(super) fn set_addresses(&mut self) {
+        let tags = self.context.tags.borrow().clone();
         // A node that does not know of a replica may conclude that the realm has no store.
-        if self.context.tags.borrow().contains_key(REPLICA) {
+        if tags.has(Tag::Replica) {
             self.context.arrival.hurry();
         }
+        for tag in tags.invalid() {
+            warn!(
+                ?tag,
+                "other nodes do not learn this fact about the node, because its value is too long or not printable"
+            );
+        }
 
-        let data = tags::append((self.data)(&self.mesh), &self.context.tags.borrow());
+        let data = tags.after((self.data)(&self.mesh));
         self.membership.set_addresses(data, self.mesh.clone(), Instant::now());
     }
 
@@ -71,15 +77,17 @@ fn published(interest: NodeInterest) -> Value {
 #[cfg(test)]
 mod tests {
     use sinew_link::Address;
-    use sinew_membership::tags::{append, initial, split};
-    use sinew_membership::{MAX_ADDRESSES, NodeInfo};
+    use sinew_membership::tags::split;
+    use sinew_membership::{MAX_ADDRESSES, NodeInfo, Tag, Tags};
     use sinew_wire::PeerId;
 
     #[test]
     fn a_name_fits_into_any_record_and_is_never_an_address() {
         let peer = PeerId::from_public_key([1; 32]);
-        for (count, name, kept) in [(0, "a", 0), (2, "", 2), (MAX_ADDRESSES, "quic://b:1", MAX_ADDRESSES - 1)] {
-            let data = append(vec!["quic://10.0.0.1:4400".to_owned(); count], &initial(name));
+        for (count, name, kept) in [(0, "a", 0), (2, "", 2), (MAX_ADDRESSES, "quic://b:1", MAX_ADDRESSES - 3)] {
+            let mut tags = Tags::default();
+            tags.set(Tag::Name, Some(name.to_owned()).filter(|name| !name.is_empty()));
+            let data = tags.after(vec!["quic://10.0.0.1:4400".to_owned(); count]);
             assert_eq!(data.iter().filter(|entry| entry.parse::<Address>().is_ok()).count(), kept);
             let (found, rest) =
                 split(&NodeInfo { peer, epoch: 1, data, mesh: Vec::new(), region: String::new(), features: 0 });
