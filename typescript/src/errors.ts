@@ -1,3 +1,4 @@
+import { isNotAdmitted } from './causes.js';
 import { attach, attached, shareClass } from './copies.js';
 import { toPayload } from './encode.js';
 import { parse } from './json.js';
@@ -189,7 +190,7 @@ export function refused(refusal: Refusal = { type: 'Closed' }): SinewError {
     case 'Denied':
       return new SinewError('denied', `denied: ${refusal.text}`);
     case 'Unavailable':
-      return new SinewError(refusal.text.startsWith('access:') ? 'denied' : 'unavailable', refusal.text);
+      return new SinewError(isNotAdmitted(refusal.text) ? 'denied' : 'unavailable', refusal.text);
     case 'InvalidName':
       return invalid(refusal.text);
     case 'Reserved':

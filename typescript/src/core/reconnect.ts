@@ -1,3 +1,4 @@
+import { hasTokenExpired } from '../causes.js';
 import { hasCode, messageOf, SinewError } from '../errors.js';
 import type { Config } from '../options.js';
 import { randomBytes, randomId } from '../wire/bytes.js';
@@ -169,7 +170,7 @@ export class Reconnector {
   #isFinal(error: SinewError, refusal: Refusal | undefined, isLast: boolean): boolean {
     const { secret } = this.#config;
     const hasFixedToken = typeof secret?.source === 'string' && secret.user === undefined;
-    const hasExpired = hasFixedToken && /token.* has expired/.test(error.message);
+    const hasExpired = hasFixedToken && hasTokenExpired(error.message);
 
     // A login that has never worked is a mistake, unless a function can return a better token.
     const isMistaken = isLast && this.#connectedAt === 0 && typeof secret?.source !== 'function';
