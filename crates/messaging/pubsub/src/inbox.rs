@@ -1,33 +1,16 @@
 //! The owners of inboxes, and who receives their messages.
 //!
 //! An inbox needs no permission, and every responder learns its name. So it belongs to the login that subscribed to it
-//! first, until that login's last subscription to it ends. A node announces the subscription `_INBOX.REST` as the
-//! *claim* `$inbox.OWNER.REST`. No client can use that name, so nodes that don't know of claims forward nothing for it.
+//! first, until that login's last subscription to it ends. A node announces such a subscription as a
+//! [claim](crate::facts::Fact::Claim).
 
 use hashbrown::HashMap;
 use parking_lot::RwLock;
-use sinew_topic::{Pattern, Topic, is_inbox};
+use sinew_topic::{Topic, is_inbox};
 
 use crate::route::{Interested, Matched};
 use crate::subscription::Subscription;
 use crate::subscription::spec::{Kind, Owner};
-
-const CLAIM_PREFIX: &str = "$inbox.";
-
-/// The claim for a subscription to an inbox. `None` if the name has no room for the owner.
-pub(crate) fn to_claim(pattern: &Pattern, owner: Owner) -> Option<Pattern> {
-    let (_, rest) = pattern.as_str().split_once('.')?;
-    Pattern::parse(&format!("{CLAIM_PREFIX}{:x}.{rest}", owner.0)).ok()
-}
-
-/// The pattern that an announcement stands for, and its owner if it is a claim.
-pub(crate) fn from_announced(announced: &Pattern) -> (Pattern, Option<Owner>) {
-    let claim = || {
-        let (owner, rest) = announced.as_str().strip_prefix(CLAIM_PREFIX)?.split_once('.')?;
-        Some((Pattern::parse(&format!("_INBOX.{rest}")).ok()?, Some(Owner(u64::from_str_radix(owner, 16).ok()?))))
-    };
-    claim().unwrap_or_else(|| (announced.clone(), None))
-}
 
 /// Removes from the recipients of a message to an inbox all but the login that owns it. The access list cannot express
 /// that: a reply's name does not say which topic was asked.

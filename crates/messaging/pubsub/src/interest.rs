@@ -13,8 +13,8 @@ use sinew_wire::Policy;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
-use crate::inbox;
-use crate::marks::{LATEST, Marks, WATCHED};
+use crate::facts::Fact;
+use crate::marks::Marks;
 use crate::reach::NodeInterest;
 use crate::stored::capture::{Acknowledge, Mark};
 use crate::subscription::Subscription;
@@ -154,21 +154,21 @@ impl InterestFeed {
 
             // Before the pattern's own change, so that a new subscriber that wants every message loses none.
             if entry.latest > 0 && entry.latest == entry.direct {
-                latest.add(LATEST, &pattern, &mut announced);
+                latest.add(Fact::Latest, &pattern, &mut announced);
             } else {
-                latest.remove(LATEST, &pattern, &mut announced);
+                latest.remove(Fact::Latest, &pattern, &mut announced);
             }
 
             // The mark comes first and goes last, so that no node takes a watcher for a responder in between.
             if entry.watchers > 0 && entry.responders == 0 {
-                watched.add(WATCHED, &pattern, &mut announced);
+                watched.add(Fact::Watched, &pattern, &mut announced);
             }
             if now != entry.announced {
                 entry.announced.clone_from(&now);
                 announced.push((pattern.clone(), now));
             }
             if has_ended || entry.responders > 0 {
-                watched.remove(WATCHED, &pattern, &mut announced);
+                watched.remove(Fact::Watched, &pattern, &mut announced);
             }
 
             if has_ended {
@@ -231,14 +231,14 @@ impl InterestFeed {
 
     /// Counts a subscription to an inbox.
     pub(crate) fn add_claim(&self, pattern: &Pattern, owner: Owner) {
-        match inbox::to_claim(pattern, owner) {
+        match Fact::Claim(owner).name(pattern) {
             Some(claim) => self.update(&claim, claim.is_literal(), |entry| entry.direct += 1),
             None => tracing::warn!(%pattern, "the name of an inbox is too long to be announced to other nodes"),
         }
     }
 
     pub(crate) fn remove_claim(&self, pattern: &Pattern, owner: Owner) {
-        if let Some(claim) = inbox::to_claim(pattern, owner) {
+        if let Some(claim) = Fact::Claim(owner).name(pattern) {
             self.update(&claim, false, |entry| entry.direct -= 1);
         }
     }
@@ -314,7 +314,9 @@ impl State {
             };
         });
 
-        let Some((mark, name)) = mark.and_then(|mark| Some((mark, Mark::name(pattern)?))) else { return is_news };
+        let Some((mark, name)) = mark.and_then(|mark| Some((mark, Fact::Stored.name(pattern)?))) else {
+            return is_news;
+        };
         let is_mark_news = self.update_one(&name, false, |entry| {
             entry.direct = mark.direct;
             entry.blocking = mark.blocking;

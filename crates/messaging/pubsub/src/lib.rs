@@ -32,6 +32,7 @@ mod dedup;
 mod deliveries;
 mod delivery;
 mod departed;
+mod facts;
 mod failover;
 mod fair_queue;
 mod far;

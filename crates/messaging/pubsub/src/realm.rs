@@ -9,9 +9,9 @@ use sinew_core::request::node_tag;
 use sinew_topic::Pattern;
 use sinew_wire::PeerId;
 
+use crate::facts::Fact;
 use crate::hub::PubSub;
-use crate::inbox::{self, Place};
-use crate::marks::{self, LATEST, WATCHED};
+use crate::inbox::Place;
 use crate::node::Remote;
 use crate::overlooked::{Overlooked, is_of_clients};
 use crate::reach::NodeInterest;
@@ -85,11 +85,10 @@ impl PubSub {
         if interest.as_ref().is_none_or(|interest| interest.direct == 0) {
             remote.flush_throttle(pattern);
         }
-        if let Some(marked) = marks::marked_by(LATEST, pattern) {
-            return remote.set_latest(marked, interest.is_some());
-        }
-        if let Some(watched) = marks::marked_by(WATCHED, pattern) {
-            return self.set_watched(remote, pattern, &watched, interest.is_some());
+        match Fact::read(pattern) {
+            Some((Fact::Latest, marked)) => return remote.set_latest(marked, interest.is_some()),
+            Some((Fact::Watched, marked)) => return self.set_watched(remote, pattern, &marked, interest.is_some()),
+            _ => {}
         }
 
         let applied = self.apply_interest(remote, pattern, interest);
@@ -144,8 +143,8 @@ impl PubSub {
                 key
             }
         };
-        let mark = Mark::pattern(announced).map(|_| Mark::decode(&interest));
-        let is_watched = marks::mark_of(WATCHED, announced).is_some_and(|name| known.contains_key(&name));
+        let mark = matches!(Fact::read(announced), Some((Fact::Stored, _))).then(|| Mark::decode(&interest));
+        let is_watched = Fact::Watched.name(announced).is_some_and(|name| known.contains_key(&name));
         let interested =
             Interested { remote: Arc::clone(remote), pattern, interest: Arc::new(interest), owner, mark, is_watched };
         if mark.is_some() {
@@ -261,5 +260,9 @@ impl PubSub {
 
 /// The pattern that an announcement stands for, and its owner if it is the claim of an inbox.
 fn from_announced(announced: &Pattern) -> (Pattern, Option<Owner>) {
-    Mark::pattern(announced).map_or_else(|| inbox::from_announced(announced), |marked| (marked, None))
+    match Fact::read(announced) {
+        Some((Fact::Stored, pattern)) => (pattern, None),
+        Some((Fact::Claim(owner), pattern)) => (pattern, Some(owner)),
+        _ => (announced.clone(), None),
+    }
 }

@@ -148,7 +148,7 @@ pub(crate) struct Interested {
     pub(crate) is_watched: bool,
 }
 
-/// Who could answer a request on a topic. Its stream and its [watchers](crate::marks::WATCHED) do not count.
+/// Who could answer a request on a topic. Its stream and its [watchers](crate::facts::Fact::Watched) do not count.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Responders {
     Nobody,

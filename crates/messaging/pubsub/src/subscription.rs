@@ -69,7 +69,7 @@ pub struct Subscription {
     /// Whether this subscription is included in its queue group's count of silent members. `InterestFeed` keeps that
     /// count, and changes this flag under its lock.
     pub(crate) counted_silent: AtomicBool,
-    /// Whether it is a [watcher](crate::marks::WATCHED). `InterestFeed` changes it under its lock too.
+    /// Whether it is a [watcher](crate::facts::Fact::Watched). `InterestFeed` changes it under its lock too.
     pub(crate) watches: AtomicBool,
     /// Its client was lost and may resume. See [`PubSub::suspend`](crate::PubSub::suspend).
     suspended: AtomicBool,

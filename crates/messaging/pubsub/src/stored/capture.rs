@@ -1,14 +1,10 @@
 //! The leader's subscriptions to the topics of streams.
 //!
 //! To other realms, a *capture* is an ordinary subscription with policy `block`. The nodes of this realm write to the
-//! stream themselves and leave the capture out. They know it by a *mark*, which is announced beside the pattern as
-//! `$stored.PATTERN`.
-
-use sinew_topic::Pattern;
+//! stream themselves and leave the capture out. They know it by a *mark*, which is announced beside the pattern.
+//! Without room for the mark's name, they send the leader needless copies.
 
 use crate::reach::NodeInterest;
-
-const MARK_PREFIX: &str = "$stored.";
 
 /// When a stream's publishers get their acknowledgement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -29,16 +25,6 @@ pub(crate) struct Mark {
 }
 
 impl Mark {
-    /// The name under which it is announced. Without room for one, other nodes send the leader needless copies.
-    pub(crate) fn name(pattern: &Pattern) -> Option<Pattern> {
-        Pattern::parse(&format!("{MARK_PREFIX}{pattern}")).ok()
-    }
-
-    /// The marked pattern, if this is the name of a mark.
-    pub(crate) fn pattern(announced: &Pattern) -> Option<Pattern> {
-        Pattern::parse(announced.as_str().strip_prefix(MARK_PREFIX)?).ok()
-    }
-
     pub(crate) fn encode(self) -> NodeInterest {
         let blocking = u32::from(self.acknowledge == Acknowledge::WhenStored);
         NodeInterest { direct: self.direct, blocking, groups: Vec::new() }

@@ -10,7 +10,7 @@ use sinew_overlay::Ask;
 use sinew_wire::PeerId;
 use tokio::sync::{mpsc, watch};
 
-use crate::find::departures::Departure;
+use crate::find::facts::Departure;
 use crate::find::listing::{Extra, Version};
 use crate::find::protocol::{Answer, Callable, Detail, MAX_ANSWER, MAX_DEPARTURES, MAX_INSTANCES, Question};
 use crate::find::state::{DiscoveryState, left_ms};

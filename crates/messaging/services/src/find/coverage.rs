@@ -7,9 +7,6 @@ use std::hash::{BuildHasher, RandomState};
 use hashbrown::{HashMap, HashSet};
 use sinew_wire::PeerId;
 
-/// The node's directory is incomplete, so it asks all others to publish their names in the DHT.
-pub(crate) const WANTED: &str = "$dht.wanted";
-
 /// Each operation of the DHT talks to this many nodes. In a larger realm they differ by name, and cost handshakes.
 const SMALL_REALM: usize = 20;
 
@@ -29,14 +26,13 @@ pub(crate) struct Coverage {
 }
 
 impl Coverage {
-    /// Records a flag of another node. Returns `false` if `name` is no flag.
-    pub(crate) fn set_flag(&mut self, node: PeerId, name: &str, is_set: bool) -> bool {
-        match name {
-            WANTED if is_set => _ = self.wanting.insert(node),
-            WANTED => _ = self.wanting.remove(&node),
-            _ => return false,
+    /// Records whether another node asks for the names in the DHT.
+    pub(crate) fn set_wanting(&mut self, node: PeerId, is_wanting: bool) {
+        if is_wanting {
+            self.wanting.insert(node);
+        } else {
+            self.wanting.remove(&node);
         }
-        true
     }
 
     pub(crate) fn left_out(&mut self, node: PeerId, name: &str) {

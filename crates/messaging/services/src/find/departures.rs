@@ -9,10 +9,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use ring::digest::{SHA256, digest};
-use serde::{Deserialize, Serialize};
 use sinew_wire::PeerId;
 
-const PREFIX: &str = "$departed.";
+use crate::find::facts::{Departure, Fact};
 
 /// How long a departure stays in this node's gossip.
 const GOSSIP_TIME: Duration = Duration::from_secs(5);
@@ -36,17 +35,6 @@ pub enum Parting {
     Moving,
 }
 
-/// An instance that has lost its connection.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Departure {
-    /// Its node's number for it.
-    pub(crate) number: u64,
-    /// The client's instance number.
-    pub(crate) instance: u64,
-    /// Whether it takes calls and is [moving](Parting::Moving).
-    pub(crate) is_awaited: bool,
-}
-
 /// The hash of the service's name, the node, and the node's number for the instance.
 type Key = (u64, PeerId, u64);
 
@@ -67,8 +55,7 @@ impl Departures {
         // A node without a mesh never publishes, so the unpublished changes must not keep it from remembering.
         let is_gossiped = self.gossiped.len().max(self.unpublished.len()) < MAX_GOSSIPED;
         if is_gossiped {
-            let Departure { number, instance, is_awaited } = departure;
-            let entry = format!("{PREFIX}{:x}.{number:x}.{instance:x}.{}", hash(name), u8::from(is_awaited));
+            let entry = Fact::Departed(hash(name), departure).to_string();
             self.unpublished.push_back((entry.clone(), true));
             self.gossiped.push_back((now + GOSSIP_TIME, entry));
         }
@@ -83,15 +70,9 @@ impl Departures {
         }
     }
 
-    /// Records an entry of another node's gossip. Returns `false` if the entry is no departure.
-    pub(crate) fn add_gossiped(&mut self, node: PeerId, entry: &str, is_set: bool, now: Instant) -> bool {
-        let Some(fields) = entry.strip_prefix(PREFIX) else { return false };
-
-        let fields: Vec<_> = fields.split('.').map_while(|field| u64::from_str_radix(field, 16).ok()).collect();
-        if is_set && let [name, number, instance, is_awaited, ..] = fields[..] {
-            self.insert(name, node, Departure { number, instance, is_awaited: is_awaited == 1 }, now, now);
-        }
-        true
+    /// Records a departure in another node's gossip, which has the hash of the service's name.
+    pub(crate) fn add_gossiped(&mut self, node: PeerId, name: u64, departure: Departure, now: Instant) {
+        self.insert(name, node, departure, now, now);
     }
 
     fn insert(&mut self, name: u64, node: PeerId, departure: Departure, at: Instant, now: Instant) -> bool {
@@ -169,16 +150,16 @@ mod tests {
         assert!(here.add_own(node, "rooms.a", DEPARTURE, now));
         assert_eq!(here.expire(now + GOSSIP_TIME), None);
         assert_eq!(here.unpublished.len(), 2);
-        for (entry, is_set) in here.unpublished.drain(..) {
+        for (entry, _) in here.unpublished.drain(..) {
             sinew_topic::validate_topic(&entry).expect("the membership accepts it");
-            assert!(there.add_gossiped(node, &entry, is_set, now));
+            let Some(Fact::Departed(name, departure)) = Fact::read(&entry) else { panic!("{entry}") };
+            there.add_gossiped(node, name, departure, now);
         }
 
         let later = now + GOSSIP_TIME;
         assert_eq!(there.of("rooms.a", later).collect::<Vec<_>>(), [(node, DEPARTURE, GOSSIP_TIME)]);
         assert_eq!(there.of("rooms.b", later).count(), 0);
         assert_eq!(there.of("rooms.a", now + MEMORY_TIME).count(), 0);
-        assert!(!there.add_gossiped(node, "rooms.a", true, now));
     }
 
     #[test]

@@ -20,18 +20,17 @@ use tracing::warn;
 
 use crate::find::answer::answer_all;
 use crate::find::config::DiscoveryConfig;
-use crate::find::departures::{Departure, Parting};
+use crate::find::departures::Parting;
+use crate::find::facts::{Departure, Fact};
 use crate::find::local::LocalChanges;
 use crate::find::maintenance::maintain;
 use crate::find::network::Network;
 use crate::find::presence::PresenceView;
 use crate::find::protocol::Question;
 use crate::find::provider::{Providers, ProvidersError, Scope};
-use crate::find::readers::WATCHING;
 use crate::find::refusal::refusal_of;
 use crate::find::state::DiscoveryState;
 use crate::find::stats::Stats;
-use crate::find::successions;
 use crate::find::watch::{Watch, check_prefix};
 use crate::find::watchers::Watcher;
 use crate::leases::{LeaseId, NoSuchLease, Offer, Owner, Stamp, check_name};
@@ -536,21 +535,23 @@ impl Discovery {
         }
         shared.had_peers.store(true, Ordering::Relaxed);
         let state = &mut *shared.state.lock();
-        if name == WATCHING {
-            return state.readers.set_watching(node, instances.is_some());
-        }
-        if let Some((client, version)) = successions::parse(name).filter(|_| instances.is_some()) {
-            shared.succeeded(state, client, node, version);
-            return;
-        }
-        if state.departures.add_gossiped(node, name, instances.is_some(), clock::now()) {
+        if let Some(fact) = Fact::read(name) {
+            match (fact, instances) {
+                (Fact::Watching, _) => state.readers.set_watching(node, instances.is_some()),
+                (Fact::WantsDht, _) => {
+                    state.coverage.set_wanting(node, instances.unwrap_or(0) > 0);
+                    shared.maintenance_due.notify_one();
+                }
+                (Fact::Departed(name, departure), Some(_)) => {
+                    state.departures.add_gossiped(node, name, departure, clock::now());
+                }
+                (Fact::Succeeded(client, version), Some(_)) => _ = shared.succeeded(state, client, node, version),
+                _ => {}
+            }
             return;
         }
 
         let instances = instances.unwrap_or(0);
-        if state.coverage.set_flag(node, name, instances > 0) {
-            return shared.maintenance_due.notify_one();
-        }
         if instances > 0 && check_name(name).is_err() {
             return shared.counts.directory_refused.inc();
         }

@@ -1,6 +1,6 @@
 use std::sync::Arc;
 
-use crate::find::readers::WATCHING;
+use crate::find::facts::is_watching_flag;
 use crate::find::state::{DiscoveryState, Tables};
 
 /// Changes to local services that the other nodes have yet to learn. One task takes them and publishes them.
@@ -39,7 +39,7 @@ impl LocalChanges {
 
         let changes = changes.take(max - taken.len());
         for (name, instances) in changes {
-            let instances = if *name == *WATCHING { instances.and(Some(0)) } else { instances };
+            let instances = if is_watching_flag(&name) { instances.and(Some(0)) } else { instances };
             taken.push((name.as_ref().to_owned(), instances));
         }
 

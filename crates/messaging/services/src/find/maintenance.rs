@@ -8,7 +8,7 @@ use sinew_overlay::DhtError;
 use tokio::sync::watch;
 use tracing::debug;
 
-use crate::find::coverage::WANTED;
+use crate::find::facts::Fact;
 use crate::find::protocol::dht_key;
 use crate::find::state::DiscoveryState;
 
@@ -51,7 +51,7 @@ pub(crate) async fn maintain(shared: Arc<DiscoveryState>, mut stop: watch::Recei
             }
 
             let is_whole = state.coverage.is_whole();
-            shared.set_flag(&mut state, WANTED, !is_whole);
+            shared.set_flag(&mut state, Fact::WantsDht, !is_whole);
         }
         tokio::select! {
             // `stop` only ever changes to `true`, so its value needs no check.

@@ -15,7 +15,7 @@ use sinew_wire::find::check_question;
 use sinew_wire::view::check_login;
 use sinew_wire::{DecodeError, PeerId, Procedure, ProviderHealth, ServiceInstance, codec, rollout};
 
-use crate::find::departures::Departure;
+use crate::find::facts::Departure;
 use crate::find::listing::{Extra, RemoteInstance, Version};
 use crate::find::provider::Provider;
 use crate::leases::check_name;

@@ -7,9 +7,6 @@ use sinew_wire::PeerId;
 
 use crate::find::protocol::MAX_CHANGED;
 
-/// The flag of a node whose clients watch services. A watch reports a change without having read a listing.
-pub const WATCHING: &str = "$watching";
-
 /// With more, the gossip costs this node's link less than the notices.
 const MAX_READERS: usize = 16;
 
@@ -20,7 +17,7 @@ const MAX_WAITING: usize = 4_096;
 pub(crate) struct Readers {
     /// The nodes that have fetched a local service since its last change, and at most one more than [`MAX_READERS`].
     by_name: HashMap<Arc<str>, Vec<PeerId>>,
-    /// The members with the flag [`WATCHING`].
+    /// The members whose clients watch services.
     watching: HashSet<PeerId>,
     /// Each has a task that sends it, one notice at a time. So a slow node delays no other.
     queues: HashMap<PeerId, Queue>,

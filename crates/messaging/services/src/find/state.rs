@@ -16,9 +16,10 @@ use crate::counter::Counter;
 use crate::find::cache::Cache;
 use crate::find::config::DiscoveryConfig;
 use crate::find::coverage::Coverage;
-use crate::find::departures::{Departure, Departures};
+use crate::find::departures::Departures;
 use crate::find::dht::DhtNames;
 use crate::find::directory::Directory;
+use crate::find::facts::{Departure, Fact};
 use crate::find::network::Network;
 use crate::find::readers::Readers;
 use crate::find::successions::{ClientKey, Succession, Successions};
@@ -217,8 +218,9 @@ impl DiscoveryState {
     }
 
     /// Tells the other nodes of a flag, if it has changed.
-    pub(crate) fn set_flag(&self, state: &mut Tables, flag: &str, is_set: bool) {
-        if state.changes.exists(flag) != is_set && state.changes.set(&Arc::from(flag), u32::from(is_set)) {
+    pub(crate) fn set_flag(&self, state: &mut Tables, flag: Fact, is_set: bool) {
+        let flag = flag.to_string();
+        if state.changes.exists(&flag) != is_set && state.changes.set(&Arc::from(flag), u32::from(is_set)) {
             self.changed.notify_one();
         }
     }

@@ -3,8 +3,6 @@
 //! A connection that goes silent keeps its leases until its node notices. So the client tells its new node the last
 //! [version](crate::leases::Stamp) that it has used before. That node gossips it, and every node ends the client's
 //! leases up to that version. Views also leave them out, because their node may be stopped or cut off.
-//!
-//! The entry in the gossip has the prefix of a departure, so it never counts as a service.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -13,8 +11,7 @@ use hashbrown::HashMap;
 use sinew_wire::PeerId;
 
 use crate::find::departures::pop_due;
-
-const PREFIX: &str = "$departed.until.";
+use crate::find::facts::Fact;
 
 /// How long a succession stays in this node's gossip. A node that is cut off for longer has usually noticed the silent
 /// connection by itself.
@@ -81,7 +78,7 @@ impl Successions {
     }
 
     /// Queues a reconnect to this node for the gossip.
-    pub(crate) fn publish(&mut self, (peer, instance): ClientKey, version: u64, now: Instant) {
+    pub(crate) fn publish(&mut self, client: ClientKey, version: u64, now: Instant) {
         // A node without a mesh never publishes.
         if self.unpublished.len() >= MAX_GOSSIPED {
             return;
@@ -90,7 +87,7 @@ impl Successions {
         if self.gossiped.len() >= MAX_GOSSIPED {
             self.unpublished.extend(self.gossiped.pop_front().map(|(_, oldest)| (oldest, false)));
         }
-        let entry = format!("{PREFIX}{peer}.{instance:x}.{version:x}");
+        let entry = Fact::Succeeded(client, version).to_string();
         self.unpublished.push_back((entry.clone(), true));
         self.gossiped.push_back((now + GOSSIP_TIME, entry));
     }
@@ -111,19 +108,9 @@ impl Successions {
     }
 }
 
-/// The client and the version in an entry of another node's gossip, if the entry is a succession.
-pub(crate) fn parse(entry: &str) -> Option<(ClientKey, u64)> {
-    let mut fields = entry.strip_prefix(PREFIX)?.split('.');
-    let peer = fields.next()?.parse().ok()?;
-
-    let mut number = || u64::from_str_radix(fields.next()?, 16).ok();
-    Some(((peer, number()?), number()?))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::find::departures::Departures;
 
     const NODE: PeerId = PeerId::from_public_key([1; 32]);
     const CLIENT: ClientKey = (PeerId::from_public_key([2; 32]), u64::MAX);
@@ -132,17 +119,14 @@ mod tests {
     fn an_entry_reaches_other_nodes_and_is_no_departure() {
         let now = Instant::now();
         let mut here = Successions::default();
-        let mut departures = Departures::default();
 
         here.publish(CLIENT, 7, now);
         assert_eq!(here.expire(now + GOSSIP_TIME), None);
         assert_eq!(here.unpublished.len(), 2);
-        for (entry, is_set) in here.unpublished {
+        for (entry, _) in here.unpublished {
             sinew_topic::validate_topic(&entry).expect("the membership accepts it");
-            assert_eq!(parse(&entry), Some((CLIENT, 7)));
-            assert!(departures.add_gossiped(NODE, &entry, is_set, now), "it is no service");
+            assert_eq!(Fact::read(&entry), Some(Fact::Succeeded(CLIENT, 7)));
         }
-        assert_eq!(departures.len(), 0);
     }
 
     #[test]

@@ -2,7 +2,7 @@ use std::sync::Arc;
 
 use sinew_access::{Denied, Permit, Verb};
 
-use crate::find::readers::WATCHING;
+use crate::find::facts::Fact;
 use crate::find::state::DiscoveryState;
 use crate::find::watchers::Watcher;
 
@@ -37,7 +37,7 @@ pub struct Watch {
 
 impl Watch {
     pub(crate) fn new(shared: Arc<DiscoveryState>, permit: Permit, number: u64, watcher: Arc<Watcher>) -> Self {
-        shared.set_flag(&mut shared.state.lock(), WATCHING, true);
+        shared.set_flag(&mut shared.state.lock(), Fact::Watching, true);
         Self { shared, watcher, number, permit, listing: Some(None) }
     }
 
@@ -101,7 +101,7 @@ impl Drop for Watch {
         state.watchers.remove(self.number);
 
         let is_watching = state.watchers.has_watch();
-        self.shared.set_flag(&mut state, WATCHING, is_watching);
+        self.shared.set_flag(&mut state, Fact::Watching, is_watching);
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::Instant;
 use sinew_membership::knowledge::{Subscriptions, Traits, USUAL_DELAY};
 use sinew_membership::{DownReason, Event, Interest, Key, Record, ServiceSummary, Tag, Trait, Value, tags};
 use sinew_pubsub::NodeInterest;
-use sinew_services::find::WATCHING;
+use sinew_services::find::is_watching_flag;
 use sinew_topic::Pattern;
 use sinew_wire::PeerId;
 use tracing::info;
@@ -111,8 +111,9 @@ impl Driver {
             self.context.discovery.remote_changed(peer, name, Some(instances));
         }
         let mut published = self.membership.member(&peer).into_iter().flat_map(sinew_membership::Member::published);
-        if published.any(|(key, _)| matches!(key, Key::Service(name) if name == WATCHING)) {
-            self.context.discovery.remote_changed(peer, WATCHING, Some(0));
+        if let Some((flag, _)) = published.find(|(key, _)| matches!(key, Key::Service(name) if is_watching_flag(name)))
+        {
+            self.context.discovery.remote_changed(peer, flag.name(), Some(0));
         }
     }
 
