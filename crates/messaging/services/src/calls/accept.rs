@@ -12,7 +12,7 @@ use sinew_wire::call::{Flags, Reply, Request, Status, Strategy, refused_body};
 use sinew_wire::{Limit, PeerId, Refusal, TRACEPARENT, rollout};
 use tracing::debug;
 
-use crate::calls::entry::{Caching, CallEntry, CallRoute, Endless, ReplyTo};
+use crate::calls::call::{Caching, Call, Mobility, ReplyTo, Route, Spec, Stage};
 use crate::calls::id::CallId;
 use crate::calls::link::CallLink;
 use crate::calls::provider::{Applicant, LocalProvider};
@@ -111,31 +111,34 @@ impl Router {
             true => request.flags.without(Flags::INSTANCE).without(Flags::HEDGE),
             false => request.flags,
         };
-        let entry = CallEntry::new(reply_to, caller, flags, request.priority, frame, deadline, now);
-        let out_credit = request.window.min(self.config.max_window);
-        let login = login(link, request);
         let key = KeyHash::of_request(link, request);
-        let may_name_instance = request.strategy == Strategy::Sticky && key.is_none_or(|key| key == KeyHash::UNKNOWN);
-        let is_movable_elsewhere = !link.is_client() && flags.contains(Flags::MOVABLE) && !may_name_instance;
-        let is_balanced_elsewhere = is_movable_elsewhere && request.strategy == Strategy::Balanced;
-        let _memory = Some(memory);
-        let entry = Box::new(CallEntry {
-            login,
+        let mobility = match request.strategy {
+            _ if link.is_client() || !flags.contains(Flags::MOVABLE) => Mobility::Fixed,
+            // It may name an instance.
+            Strategy::Sticky if key.is_none_or(|key| key == KeyHash::UNKNOWN) => Mobility::Fixed,
+            Strategy::Balanced => Mobility::Balanced,
+            _ => Mobility::Movable,
+        };
+        let spec = Spec {
+            reply_to,
+            caller,
+            login: login(link, request),
             hides_failures: request.hides_failures || link.is_bridge || self.has_access_list(),
             inquiry: request.inquiry,
+            flags,
+            priority: request.priority,
             key,
-            route,
+            request: frame,
+            opened: now,
+            mobility,
             span,
-            _memory,
-            out_credit,
-            is_balanced_elsewhere,
-            is_movable_elsewhere,
-            ..entry
-        });
-        if link.is_client() && !request.is_endless() && entry.is_sent_once() {
+            _memory: Some(memory),
+        };
+        let call = Call::new(spec, route, deadline, request.window.min(self.config.max_window));
+        if link.is_client() && !request.is_endless() && call.is_sent_once() {
             self.counts.sent_once.inc();
         }
-        let attempt = self.insert(link, request, entry)?.attempt(0);
+        let attempt = self.insert(link, request, call)?.attempt(0);
         // A new access list arrived after the check, and its scan of the table may have missed this call.
         if self.rechecks.load(Ordering::Acquire) != rechecks && self.end_if_denied(attempt.call, now) {
             return Ok(());
@@ -150,7 +153,8 @@ impl Router {
                 self.admit(&call, &instance, now);
             }
             None if delay.is_zero() => self.route(attempt, now),
-            None => self.route_at(attempt, now + delay),
+            // The call's timer routes it.
+            None => _ = self.table.with(attempt, |call| call.on_wait(Stage::Paced).then(|| call.wake_by(now + delay))),
         }
         Ok(())
     }
@@ -162,7 +166,7 @@ impl Router {
         request: &Request<'_>,
         timeout: Duration,
         now: Instant,
-    ) -> Result<Box<CallRoute>, Rejection> {
+    ) -> Result<Box<Route>, Rejection> {
         if request.caller != link.peer && *request.caller.public_key() != [0; PeerId::LEN] {
             return Err(Rejection::Fatal(Refusal::Denied("a client may only call under its own identity".to_owned())));
         }
@@ -195,11 +199,7 @@ impl Router {
         let strategy = if names_instance { Strategy::Sticky } else { request.strategy };
         // The cache does not distinguish providers.
         let bypasses_cache = names_instance || request.flags.contains(Flags::FRESH);
-        Ok(Box::new(CallRoute {
-            idempotent: request.flags.contains(Flags::IDEMPOTENT),
-            caching: if bypasses_cache { Caching::Never } else { Caching::Allowed },
-            ..CallRoute::new(procedure, strategy)
-        }))
+        Ok(Box::new(Route::new(procedure, strategy, if bypasses_cache { Caching::Never } else { Caching::Allowed })))
     }
 
     /// The local provider that another node's request is addressed to.
@@ -217,7 +217,7 @@ impl Router {
     }
 
     /// Registers the call under the peer's number for it. Reusing the number of an open call is a protocol error.
-    fn insert(&self, link: &CallLink, request: &Request<'_>, mut entry: Box<CallEntry>) -> Result<CallId, Rejection> {
+    fn insert(&self, link: &CallLink, request: &Request<'_>, mut call: Box<Call>) -> Result<CallId, Rejection> {
         let number = request.call;
         let mut incoming = link.incoming.lock();
         if incoming.closed {
@@ -230,10 +230,12 @@ impl Router {
         let streams = incoming.streams.count();
         let max_streams = self.config.max_calls_per_client.saturating_mul(STREAMS_PER_CALL);
         // A stream with a deadline that finds no room among the streams may still be one of the other calls.
-        if link.is_client() && streams < max_streams && is_stream(request) && !request.is_endless() {
-            entry.stream = Some(incoming.streams.mark());
+        let counts_as_stream =
+            request.is_endless() || (link.is_client() && streams < max_streams && is_stream(request));
+        if counts_as_stream {
+            call.count_as_stream(incoming.streams.mark());
         }
-        let (open, allowed) = match request.is_endless() || entry.stream.is_some() {
+        let (open, allowed) = match counts_as_stream {
             true => (streams, max_streams),
             false => (incoming.calls.len().saturating_sub(streams), self.config.max_calls_per_client),
         };
@@ -247,12 +249,10 @@ impl Router {
             if self.endless.count() >= allowed {
                 return Err(self.limit(Limit::Calls, allowed as u64));
             }
-            let marks = [self.endless.mark(), incoming.streams.mark()];
-            entry.endless = Some(Box::new(Endless { _marks: marks, accepted: None, slot: None, is_draining: false }));
-            entry.in_credit = request.initial_credit();
+            call.make_endless(self.endless.mark(), request.initial_credit());
         }
 
-        let id = self.table.insert(entry).ok_or_else(|| match link.is_client() {
+        let id = self.table.insert(call).ok_or_else(|| match link.is_client() {
             true => self.limit(Limit::Calls, self.table.max() as u64),
             false => Rejection::Overloaded(TABLE_FULL),
         })?;

@@ -8,8 +8,7 @@ use sinew_access::Verb;
 use sinew_wire::call::{Reply, Status, refused_body};
 use sinew_wire::{PeerId, Refusal};
 
-use crate::calls::entry::{Caching, CallEntry, ReplyTo, Stage};
-use crate::calls::finish::Cause;
+use crate::calls::call::{Caching, Call, Cause, Stage};
 use crate::calls::id::CallId;
 use crate::calls::replies::refused;
 use crate::calls::router::Router;
@@ -36,13 +35,13 @@ impl Router {
     pub(crate) fn recheck(self: &Arc<Self>, now: Instant) {
         self.rechecks.fetch_add(1, Ordering::AcqRel);
         // Queued calls go first, or they would start as the running ones free their slots.
-        let queued = self.table.find(|entry| !entry.stage.is_dispatched() && self.is_denied(entry));
-        for attempt in queued.into_iter().chain(self.table.find(|entry| self.is_denied(entry))) {
+        let queued = self.table.find(|call| !call.stage().is_dispatched() && self.is_denied(call));
+        for attempt in queued.into_iter().chain(self.table.find(|call| self.is_denied(call))) {
             self.end_if_denied(attempt.call, now);
         }
         let reply = Reply::failure(0, Status::Unknown, "the provider lost its permission to serve this procedure");
-        for attempt in self.table.find(|entry| denied_provider(entry).is_some()) {
-            let provider = self.table.with(attempt, |entry| denied_provider(entry)).flatten();
+        for attempt in self.table.find(|call| denied_provider(call).is_some()) {
+            let provider = self.table.with(attempt, |call| denied_provider(call)).flatten();
             // While the provider has its lease, it would get a queued call in place of this one.
             if provider.is_some_and(|id| self.instance(id).is_none()) {
                 self.end_attempt(attempt, None, Cause::Denied, &reply, now);
@@ -51,47 +50,37 @@ impl Router {
     }
 
     /// Whether the caller has lost its permission. Child calls are not checked, because they end with their parent.
-    fn is_denied(&self, entry: &CallEntry) -> bool {
-        match (&entry.reply_to, &entry.route) {
-            (ReplyTo::Peer { link, .. }, Some(route)) => !link.permit.may(Verb::Call, &route.procedure.name),
-            (ReplyTo::Peer { .. }, None) => self.is_revoked(entry.caller),
-            _ => false,
-        }
+    fn is_denied(&self, call: &Call) -> bool {
+        call.peer().is_some_and(|(link, _)| match call.route() {
+            Some(route) => !link.permit.may(Verb::Call, &route.procedure.name),
+            None => self.is_revoked(call.spec().caller),
+        })
     }
 
     /// Ends a call whose caller has lost its permission. Returns whether it did.
     pub(crate) fn end_if_denied(self: &Arc<Self>, id: CallId, now: Instant) -> bool {
-        let Some(mut entry) = self.table.take_if(id, |entry| self.is_denied(entry)) else { return false };
-        let refusal = self.count_refusal(&entry);
-        let (text, body) = (refusal.to_string(), refused_body(&refusal));
-        // `Refused` would promise that the call was not executed.
-        let reply = match entry.stage.is_dispatched() || entry.maybe_executed || entry.gather.is_some() {
-            true => Reply::failure(0, Status::Unknown, &text),
-            false => refused(&body),
-        };
+        let Some(mut call) = self.table.take_if(id, |call| self.is_denied(call)) else { return false };
+        let body = refused_body(&self.count_refusal(&call));
         // Identical calls of other clients must not share this failure.
-        let caching = entry.route.as_mut().map(|route| std::mem::replace(&mut route.caching, Caching::Never));
-        let attempt = id.attempt(entry.attempt);
-        self.finish(id, entry, Cause::Denied, &reply, now);
-        if let Some(caching) = caching {
+        let (attempt, caching) = (call.attempt().id, call.set_caching(Caching::Never));
+        self.finish(call, Cause::Denied, &refused(&body), now);
+        if let Some(caching) = &caching {
             self.share_result(attempt, caching, false, &Reply::failure(0, Status::Cancelled, ""), now);
         }
         true
     }
 
-    fn count_refusal(&self, entry: &CallEntry) -> Refusal {
-        let checked = match (&entry.reply_to, &entry.route) {
-            (ReplyTo::Peer { link, .. }, Some(route)) => {
-                link.permit.check(Verb::Call, &route.procedure.name).map_err(Refusal::from)
-            }
-            _ => self.check_remote_caller(entry.caller),
+    fn count_refusal(&self, call: &Call) -> Refusal {
+        let checked = match call.peer().zip(call.route()) {
+            Some(((link, _), route)) => link.permit.check(Verb::Call, &route.procedure.name).map_err(Refusal::from),
+            None => self.check_remote_caller(call.spec().caller),
         };
         checked.err().unwrap_or_else(|| Refusal::Denied("the access list changed during the call".to_owned()))
     }
 }
 
 /// The local provider that executes the call, if it may no longer serve the procedure.
-fn denied_provider(entry: &CallEntry) -> Option<u64> {
-    let Stage::AtProvider(provider) = &entry.stage else { return None };
+fn denied_provider(call: &Call) -> Option<u64> {
+    let Stage::AtProvider(provider) = call.stage() else { return None };
     (!provider.link.permit.may(Verb::Serve, &provider.name)).then_some(provider.id)
 }

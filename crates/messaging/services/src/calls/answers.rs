@@ -2,9 +2,9 @@
 
 use std::collections::VecDeque;
 
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use sinew_core::Reservation;
-use sinew_wire::call::{GatheredItem, Reply, Status};
+use sinew_wire::call::{DataFlags, GatheredItem, Reply, Status};
 use sinew_wire::{Mark, PeerId};
 
 use crate::calls::id::CallId;
@@ -13,14 +13,14 @@ use crate::calls::id::CallId;
 pub(crate) struct Gather {
     pub(crate) children: Vec<Child>,
     /// Providers that have not answered yet.
-    pub(crate) unanswered: usize,
+    unanswered: usize,
     /// Set while more providers may be added, because some members have yet to list theirs.
-    pub(crate) is_growing: bool,
+    is_growing: bool,
     /// The call ends after this many results. 0 waits for all.
-    pub(crate) enough: usize,
-    pub(crate) results: usize,
+    enough: usize,
+    results: usize,
     /// Encoded answers that wait for the caller's credit, each with the mark of its result.
-    pub(crate) items: VecDeque<(Bytes, Option<Mark>)>,
+    items: VecDeque<(Bytes, Option<Mark>)>,
     /// Charges the buffered answers to the memory budget.
     pub(crate) memory: Reservation,
 }
@@ -68,6 +68,22 @@ impl Gather {
     pub(crate) fn is_done(&self) -> bool {
         let has_all = self.unanswered == 0 && !self.is_growing;
         self.items.is_empty() && (has_all || (self.enough > 0 && self.results >= self.enough))
+    }
+
+    /// The next part of the answers, of at most `most` bytes.
+    pub(crate) fn next_part(&self, most: usize) -> Option<(DataFlags, Bytes)> {
+        let (item, mark) = self.items.front().filter(|_| most > 0)?;
+        let flags = if item.len() <= most { DataFlags::END_ITEM.marked(*mark) } else { DataFlags::default() };
+        Some((flags, item.slice(..item.len().min(most))))
+    }
+
+    /// Removes that part.
+    pub(crate) fn sent(&mut self, bytes: usize) {
+        self.memory.resize(self.memory.bytes().saturating_sub(bytes));
+        match self.items.front_mut() {
+            Some((item, _)) if bytes < item.len() => item.advance(bytes),
+            _ => _ = self.items.pop_front(),
+        }
     }
 
     /// Queues an answer for the caller. If there is no memory for its body, the status `Unknown` is queued instead.

@@ -7,7 +7,7 @@ use sinew_wire::Refusal;
 use sinew_wire::call::{CallFrame, Reply, Status};
 
 use crate::calls::cache::{CacheKey, CacheLookup};
-use crate::calls::entry::{Caching, Stage};
+use crate::calls::call::{Caching, Stage};
 use crate::calls::id::Attempt;
 use crate::calls::procedure::Properties;
 use crate::calls::router::Router;
@@ -16,19 +16,17 @@ impl Router {
     /// Answers a call from the cache, or makes it wait for an identical call. If neither is possible, routes it.
     pub(crate) fn answer_from_cache(self: &Arc<Self>, attempt: Attempt, properties: &Properties, now: Instant) {
         let Some(policy) = &properties.cache else { return };
-        let call = self.table.with(attempt, |entry| {
-            let route = entry.route.as_ref()?;
-            Some((entry.request.clone(), Arc::clone(&route.procedure.key), entry.login.clone()))
+        let inputs = self.table.with(attempt, |call| {
+            Some((call.spec().request.clone(), Arc::clone(&call.route()?.procedure.key), call.spec().login.clone()))
         });
-        let Some(Some((frame, name, login))) = call else { return };
+        let Some((frame, name, login)) = inputs.flatten() else { return };
         let Ok(CallFrame::Request(request)) = CallFrame::decode(&frame) else { return };
         let key = Arc::new(CacheKey::new(name, login, properties.results, &request, policy));
         // Update the call first: once it is on the waiting list, another task may resume it.
-        let waits = self.table.with(attempt, |entry| {
-            entry.stage = Stage::Parent;
-            entry.route.as_mut().map(|route| route.caching = Caching::Waits(Arc::clone(&key)))
+        let waits = self.table.with(attempt, |call| {
+            call.on_wait(Stage::Parent) && call.set_caching(Caching::Waits(Arc::clone(&key))).is_some()
         });
-        if waits.is_none() {
+        if waits != Some(true) {
             return;
         }
         let counters = &self.results.counters;
@@ -57,25 +55,24 @@ impl Router {
     }
 
     fn set_caching(&self, attempt: Attempt, caching: Caching) -> bool {
-        let updated = self.table.with(attempt, |entry| entry.route.as_mut().map(|route| route.caching = caching));
-        updated.flatten().is_some()
+        self.table.with(attempt, |call| call.set_caching(caching)).flatten().is_some()
     }
 
     /// Caches the result of a finished call and passes it to the identical calls that wait for it.
     pub(crate) fn share_result(
         self: &Arc<Self>,
         attempt: Attempt,
-        caching: Caching,
+        caching: &Caching,
         has_streamed: bool,
         reply: &Reply<'_>,
         now: Instant,
     ) {
         let (key, policy) = match caching {
             Caching::Allowed | Caching::Never => return,
-            Caching::Waits(key) => return self.results.leave(&key, attempt),
+            Caching::Waits(key) => return self.results.leave(key, attempt),
             Caching::Leads(key, policy) => (key, policy),
         };
-        let waiting = self.results.share_result(&key, &policy, (!has_streamed).then_some(reply), now);
+        let waiting = self.results.share_result(key, policy, (!has_streamed).then_some(reply), now);
         match reply.status {
             // The waiting calls have their own deadlines and callers.
             Status::TimedOut | Status::Cancelled => self.restart(waiting, &Caching::Allowed, now),

@@ -4,17 +4,14 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use sinew_connection::{Body, CallQueueError};
-use sinew_wire::Features;
-use sinew_wire::call::{CallFrame, ENDLESS, Flags, Reply, Request, Status, Strategy, encode_cancel};
+use sinew_wire::call::{CallFrame, Notice, Reply, Request, Status, encode_cancel};
 
-use crate::calls::entry::{CallEntry, Stage};
-use crate::calls::finish::Cause;
+use crate::calls::call::{Call, Cause, Dispatch, Stage};
 use crate::calls::id::Attempt;
 use crate::calls::link::CallLink;
 use crate::calls::provider::LocalProvider;
 use crate::calls::replies::{BUSY_MS, CONGESTED};
 use crate::calls::router::Router;
-use crate::calls::sticky::KeyHash;
 
 /// The call queue copies bodies up to this size, so sharing them would gain nothing.
 const SMALL: usize = 2 << 10;
@@ -40,80 +37,38 @@ impl Router {
 
     /// Returns `false` if the request was not sent and the provider's slot is still unused.
     fn dispatch(self: &Arc<Self>, attempt: Attempt, stage: Stage, link: &Arc<CallLink>, now: Instant) -> bool {
-        let fields = self.table.with(attempt, |entry| {
-            // The timer task is about to end it.
-            if now >= entry.deadline {
-                return None;
-            }
-            let target = match (&entry.stage, &stage) {
-                (Stage::Routing | Stage::Queued { .. }, Stage::AtProvider(instance)) => u64::from(instance.lease),
-                (Stage::AwaitingLink { target, .. }, Stage::AtNode(_)) => *target,
-                _ => return None,
-            };
-            entry.stage = stage;
-            entry.sent = now;
-            entry.dispatching = true;
-            entry.stop_waiting();
-            link.begun();
-            Some((
-                entry.request.clone(),
-                onward_options(entry, link),
-                entry.key.filter(|_| !link.is_client()),
-                entry.caller,
-                (entry.login.clone(), entry.hides_failures),
-                target,
-                entry.out_credit,
-                entry.deadline,
-            ))
-        });
-        let Some(Some((frame, (flags, strategy), key, caller, (login, hides_failures), target, window, deadline))) =
-            fields
-        else {
-            return false;
+        // The cleanup after a link looks for its calls only if it counts some, so it counts this one under the lock.
+        let dispatch = self.table.with(attempt, |call| call.on_dispatch(stage, now).inspect(|_| link.begun()));
+        let Some(Some(dispatch)) = dispatch else { return false };
+        let Err(error) = write(link, dispatch) else {
+            self.after_dispatch(attempt, link, now);
+            return true;
         };
-        let Ok(CallFrame::Request(request)) = CallFrame::decode(&frame) else {
-            return !self.dispatch_failed(attempt, link, CallQueueError::Closed, now);
-        };
-        let deadline_ms = u32::try_from(deadline.saturating_duration_since(now).as_millis()).unwrap_or(u32::MAX).max(1);
-        let onward = Request {
-            call: attempt.number(),
-            flags,
-            strategy,
-            hides_failures: hides_failures && link.features.contains(Features::RELEASE_0_2_0),
-            target,
-            caller,
-            deadline_ms,
-            window,
-            answers: if request.is_endless() { ENDLESS } else { key.map_or(0, KeyHash::get) },
-            key: &login,
-            body: &[],
-            ..request
-        };
-        let body = match request.body.len() <= SMALL {
-            true => Body::Lent(request.body),
-            false => Body::Shared(frame.slice_ref(request.body)),
-        };
-        if let Err(error) = link.queue.send_request(&onward, body) {
-            return !self.dispatch_failed(attempt, link, error, now);
+
+        // If another task has ended the call, that task has passed the slot on.
+        if self.table.with(attempt, Call::on_unwritten).is_none() {
+            return true;
         }
-        self.after_dispatch(attempt, link, now);
-        true
+        link.done();
+        match error {
+            CallQueueError::Full => self.overloaded(attempt, BUSY_MS, CONGESTED, now),
+            CallQueueError::Closed => self.not_sent(attempt, "the link to the provider is gone", now),
+        }
+        false
     }
 
-    /// Sends the data that arrived while the request waited, and cancels the request if the call ended meanwhile.
+    /// Sends the frames that have waited for the request, and cancels the request if the call ended meanwhile.
     fn after_dispatch(self: &Arc<Self>, attempt: Attempt, link: &CallLink, now: Instant) {
         let number = attempt.number();
         loop {
-            let buffered = self.table.with(attempt, |entry| {
-                let early_data = entry.early_data.take();
-                entry.dispatching = early_data.is_some();
-                early_data
-            });
             // The task that ended the call could not send a cancel, because the request was not queued yet.
-            let Some(early_data) = buffered else {
+            let Some((credit, early_data)) = self.table.with(attempt, Call::on_written) else {
                 link.queue.discard((number, true));
                 return link.queue.push_always(|out| encode_cancel(number, out));
             };
+            if credit > 0 {
+                link.queue.send_credit((number, true), credit);
+            }
             let Some(early_data) = early_data else { break };
             for (flags, body) in early_data.into_frames() {
                 if link.send_data(number, flags, body.into()).is_err() {
@@ -127,31 +82,9 @@ impl Router {
         }
     }
 
-    /// Fails an attempt whose request the call queue refused. Returns whether the provider's slot is still unused: if
-    /// another task has ended the call, that task has passed the slot on.
-    fn dispatch_failed(
-        self: &Arc<Self>,
-        attempt: Attempt,
-        link: &CallLink,
-        error: CallQueueError,
-        now: Instant,
-    ) -> bool {
-        let updated = self.table.with(attempt, |entry| {
-            entry.stage = Stage::Routing;
-            entry.dispatching = false;
-        });
-        if updated.is_none() {
-            return false;
-        }
-        link.done();
-        match error {
-            CallQueueError::Full => self.overloaded(attempt, BUSY_MS, CONGESTED, now),
-            CallQueueError::Closed => {
-                let reply = Reply::failure(0, Status::NotSent, "the link to the provider is gone");
-                self.end_attempt(attempt, None, Cause::Unreachable, &reply, now);
-            }
-        }
-        true
+    /// Fails an attempt that has not been dispatched, because its provider is gone or cannot be reached.
+    pub(crate) fn not_sent(self: &Arc<Self>, attempt: Attempt, text: &str, now: Instant) {
+        self.end_attempt(attempt, None, Cause::Unreachable, &Reply::failure(0, Status::NotSent, text), now);
     }
 
     /// Fails a dispatched attempt, which may have been executed.
@@ -161,19 +94,15 @@ impl Router {
     }
 }
 
-/// The flags and the strategy of the request for the next hop. Only a peer that can return a call learns of them.
-fn onward_options(entry: &CallEntry, link: &CallLink) -> (Flags, Strategy) {
-    let plain = entry.flags.without(Flags::MOVABLE);
-    if link.returns_calls() {
-        // Without a route, the call comes from another node, and that node would have to send it again.
-        let is_movable = entry.is_movable() || (entry.route.is_none() && entry.flags.contains(Flags::MOVABLE));
-        return (if is_movable { plain.with(Flags::MOVABLE) } else { plain }, Strategy::Balanced);
+fn write(link: &CallLink, Dispatch { head, frame, login, tell_started }: Dispatch) -> Result<(), CallQueueError> {
+    if let Some((node, call)) = tell_started {
+        node.queue.push_always(|out| Notice::Started { call }.encode(out));
     }
 
-    let Some(route) = entry.route.as_ref().filter(|_| !link.is_client() && entry.is_movable()) else {
-        return (plain, Strategy::Balanced);
+    let Ok(CallFrame::Request(request)) = CallFrame::decode(&frame) else { return Err(CallQueueError::Closed) };
+    let body = match request.body.len() <= SMALL {
+        true => Body::Lent(request.body),
+        false => Body::Shared(frame.slice_ref(request.body)),
     };
-
-    let movable = plain.with(Flags::MOVABLE);
-    (if route.offered.is_some() { movable.with(Flags::OFFERED) } else { movable }, route.strategy)
+    link.queue.send_request(&Request { name: request.name, key: &login, headers: request.headers, ..head }, body)
 }

@@ -4,10 +4,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use sinew_connection::clock;
-use sinew_wire::call::{Reply, Status, Strategy};
 
-use crate::calls::entry::{CallEntry, Stage};
-use crate::calls::finish::Cause;
+use crate::calls::call::{Call, Stage};
 use crate::calls::provider::LocalProvider;
 use crate::calls::router::Router;
 use crate::find::Providers;
@@ -53,25 +51,20 @@ impl Router {
             self.instances.read().by_id.values().filter(|one| one.name == from.name).cloned().collect();
         instances.iter().for_each(|instance| instance.close());
 
-        let ticket = |entry: &CallEntry| match &entry.stage {
-            Stage::Queued { instance, ticket } if instance.id == from.id && self.may_move(entry, now) => Some(*ticket),
+        let ticket = |call: &Call| match call.stage() {
+            Stage::Queued { instance, ticket } if instance.id == from.id => {
+                call.may_move(self.config.attempts, now).then_some(*ticket)
+            }
             _ => None,
         };
-        let movable = self.table.find(|entry| ticket(entry).is_some()).into_iter();
+        let movable = self.table.find(|call| ticket(call).is_some()).into_iter();
         let mut movable: Vec<_> =
-            movable.filter_map(|attempt| Some((self.table.with(attempt, |entry| ticket(entry))??, attempt))).collect();
+            movable.filter_map(|attempt| Some((self.table.with(attempt, |call| ticket(call))??, attempt))).collect();
         movable.sort_unstable_by_key(|(ticket, _)| *ticket);
         movable.retain(|(ticket, _)| from.unqueue(*ticket));
 
-        let reply = Reply::failure(0, Status::NotSent, "the node is shutting down");
         for (_, attempt) in movable {
-            self.end_attempt(attempt, None, Cause::Gone, &reply, now);
+            self.not_sent(attempt, "the node is shutting down", now);
         }
-    }
-
-    fn may_move(&self, entry: &CallEntry, now: Instant) -> bool {
-        let Some(route) = &entry.route else { return entry.is_movable_elsewhere };
-        let names_instance = route.strategy == Strategy::Sticky && entry.key.is_none();
-        !names_instance && entry.may_retry(Status::NotSent, self.config.attempts, now)
     }
 }

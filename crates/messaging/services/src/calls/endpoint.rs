@@ -65,7 +65,7 @@ impl CallEndpoint {
     pub fn drain(&self, now: Instant) {
         let link = &self.link;
         if link.is_busy() {
-            self.router.drain_endless(|entry| entry.came_from(link) || entry.stage.is_at(link), now);
+            self.router.drain_endless(|call| call.came_from(link) || call.stage().is_at(link), now);
         }
     }
 

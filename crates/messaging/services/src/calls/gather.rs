@@ -3,20 +3,19 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bytes::{Buf, BytesMut};
+use bytes::BytesMut;
 use sinew_connection::clock;
-use sinew_wire::call::{CallFrame, DataFlags, Flags, MAX_CHUNK, Reply, Status, Strategy};
+use sinew_wire::call::{Reply, Status};
 use tokio::time::sleep;
 
-use crate::calls::answers::{Child, Gather};
-use crate::calls::entry::{CallEntry, CallRoute, ReplyTo, Stage};
-use crate::calls::finish::Cause;
+use crate::calls::answers::Child;
+use crate::calls::call::{Call, Cause, Step};
 use crate::calls::handled::Handled;
 use crate::calls::id::{Attempt, CallId};
 use crate::calls::procedure::{Everyone, Procedure};
 use crate::calls::replies::{BUSY_MS, OUT_OF_MEMORY, TABLE_FULL, overloaded};
 use crate::calls::router::Router;
-use crate::calls::table::{Step, Stepped};
+use crate::calls::table::Stepped;
 use crate::find::{Provider, Providers, ProvidersError, Scope};
 
 /// Delay before answers are sent again after the caller's link had no memory for them.
@@ -37,34 +36,22 @@ struct LateProviders {
 /// Sends as many buffered answers as the caller has credit for. Returns whether the call is complete.
 ///
 /// Runs with the call locked, so that two tasks cannot interleave parts of an answer.
-fn send_answers(entry: &mut CallEntry, now: Instant) -> bool {
-    let (Some(gather), ReplyTo::Peer { link, number }) = (&mut entry.gather, &entry.reply_to) else { return false };
-    while let Some((item, mark)) = gather.items.front_mut() {
-        let len = item.len().min(MAX_CHUNK).min(entry.out_credit as usize);
-        if len == 0 {
+fn send_answers(call: &mut Call, now: Instant) -> bool {
+    while let Some(((flags, part), (link, number))) = call.poll_answer().zip(call.peer()) {
+        let bytes = part.len();
+        if link.send_data(number, flags, part.into()).is_err() {
+            call.wake_at(now + MEMORY_RETRY);
             break;
         }
-        let flags = if len == item.len() { DataFlags::END_ITEM.marked(*mark) } else { DataFlags::default() };
-        if link.send_data(*number, flags, item.slice(..len).into()).is_err() {
-            entry.timer = entry.deadline.min(now + MEMORY_RETRY);
-            break;
-        }
-        item.advance(len);
-        entry.out_credit -= len as u32;
-        entry.has_streamed = true;
-        let freed = gather.memory.bytes().saturating_sub(len);
-        gather.memory.resize(freed);
-        if item.is_empty() {
-            gather.items.pop_front();
-        }
+        call.on_answer_sent(bytes);
     }
-    gather.is_done()
+    call.answers().is_some_and(|gather| gather.is_done())
 }
 
 /// Gives each provider that is still silent at the deadline a failed answer, so that the caller learns who they are.
 /// Their own calls have the same deadline.
-pub(crate) fn name_silent_providers(entry: &mut CallEntry, now: Instant) {
-    let Some(gather) = &mut entry.gather else { return };
+pub(crate) fn name_silent_providers(call: &mut Call, now: Instant) {
+    let Some(gather) = call.answers() else { return };
 
     // The code says that the provider may have executed the call.
     let timed_out = Reply { code: 1, ..Reply::failure(0, Status::TimedOut, "the deadline has passed") };
@@ -74,7 +61,7 @@ pub(crate) fn name_silent_providers(entry: &mut CallEntry, now: Instant) {
         }
     }
 
-    send_answers(entry, now);
+    send_answers(call, now);
 }
 
 impl Router {
@@ -86,7 +73,7 @@ impl Router {
         all: Option<&Arc<Providers>>,
         now: Instant,
     ) {
-        let Some(since) = self.table.with(attempt, |entry| entry.opened) else { return };
+        let Some(since) = self.table.with(attempt, |call| call.spec().opened) else { return };
         let mut handled = Handled::new(self.node, now);
         let Some(mut everyone) = self.choose_listed(procedure, since, &mut handled, now) else {
             return self.resolve(attempt, procedure, Scope::Sample);
@@ -102,15 +89,7 @@ impl Router {
             return self.end_call(attempt, &overloaded(BUSY_MS, OUT_OF_MEMORY), now);
         };
 
-        let until = self.table.with(attempt, |entry| {
-            let enough = match CallFrame::decode(&entry.request) {
-                Ok(CallFrame::Request(request)) => request.answers.into(),
-                _ => 0,
-            };
-            entry.stage = Stage::Parent;
-            entry.gather = Some(Box::new(Gather::new(enough, memory)));
-            entry.last_moment_for_listings()
-        });
+        let until = self.table.with(attempt, |call| call.on_gathering(memory));
         handled.end_round(&mut everyone.unseen, &mut everyone.awaited);
         self.add_children(attempt, procedure, &everyone, now);
 
@@ -190,8 +169,8 @@ impl Router {
         let missed: Vec<_> = unseen.iter().map(|node| (*node, *node, None)).chain(missed.iter().map(who)).collect();
         let children = picks.iter().map(|(_, one)| who(one)).chain(missed.iter().copied());
 
-        let added = self.table.with(attempt, |entry| {
-            let reads_instances = matches!(&entry.reply_to, ReplyTo::Peer { link, .. } if link.reads_instances());
+        let added = self.table.with(attempt, |call| {
+            let reads_instances = call.peer().is_some_and(|(link, _)| link.reads_instances());
             let children = children.map(|(node, provider, instance)| Child {
                 call: None,
                 node,
@@ -199,7 +178,7 @@ impl Router {
                 instance: instance.filter(|_| reads_instances),
                 parts: BytesMut::new(),
             });
-            Some(entry.gather.as_mut()?.grow(children, !awaited.is_empty()))
+            Some(call.answers()?.grow(children, !awaited.is_empty()))
         });
         let Some(Some(first)) = added else {
             return picks.iter().for_each(|(picked, _)| procedure.not_used(&picked.pick, now));
@@ -217,7 +196,7 @@ impl Router {
         }
 
         for (index, (picked, _)) in (first..).zip(picks) {
-            match self.open_child_call(attempt, procedure, index, now) {
+            match self.open_child_call(attempt, index, now) {
                 Some(call) => self.send(call.attempt(0), procedure, picked.clone(), now),
                 // The table is full, or the parent has ended.
                 None => {
@@ -232,60 +211,41 @@ impl Router {
     }
 
     /// Opens a child call and records it in its parent.
-    fn open_child_call(
-        self: &Arc<Self>,
-        attempt: Attempt,
-        procedure: &Arc<Procedure>,
-        index: usize,
-        now: Instant,
-    ) -> Option<CallId> {
-        let child = self.table.with(attempt, |entry| {
-            let route = CallRoute { resolved: true, ..CallRoute::new(Arc::clone(procedure), Strategy::Balanced) };
-            let flags = entry.flags.without(Flags::ITEMS_OUT).without(Flags::HEDGE);
-            entry.child(ReplyTo::Gather { parent: attempt.call, index }, route, flags, self.config.max_window, now)
-        });
-        let call = self.table.insert_child(child?)?;
+    fn open_child_call(self: &Arc<Self>, attempt: Attempt, index: usize, now: Instant) -> Option<CallId> {
+        let child = self.table.with(attempt, |call| call.part(index, self.config.max_window, now))??;
+        let child = self.table.insert_child(child)?;
 
-        let recorded = self.table.with(attempt, |entry| {
-            entry.gather.as_mut()?.children.get_mut(index)?.call = Some(call);
-            Some(call)
+        let recorded = self.table.with(attempt, |call| {
+            call.answers()?.children.get_mut(index)?.call = Some(child);
+            Some(child)
         });
         if recorded.is_none() {
-            self.cancel_call(call, now);
+            self.cancel_call(child, now);
         }
         recorded.flatten()
     }
 
     /// Records the reply of a child call.
     pub(crate) fn gathered(self: &Arc<Self>, parent: CallId, index: usize, reply: &Reply<'_>, now: Instant) {
-        self.table.step(parent, |entry| {
-            if let Some(gather) = &mut entry.gather {
-                gather.add(index, reply);
-            }
-            Step::Keep(())
-        });
+        self.table.update(parent, |call| call.answers().map(|gather| gather.add(index, reply)));
         self.send_gathered(parent, now);
     }
 
     /// Sends buffered answers, and ends the call after the last one.
     pub(crate) fn send_gathered(self: &Arc<Self>, id: CallId, now: Instant) {
-        let stepped = self.table.step(id, |entry| if send_answers(entry, now) { Step::Take } else { Step::Keep(()) });
-        if let Stepped::Taken(entry) = stepped {
-            self.finish(id, entry, Cause::Replied, &Reply::failure(0, Status::Ok, ""), now);
+        let stepped = self.table.step(id, |call| if send_answers(call, now) { Step::End } else { Step::Keep(()) });
+        if let Stepped::Taken(call) = stepped {
+            self.finish(call, Cause::Replied, &Reply::failure(0, Status::Ok, ""), now);
         }
     }
 
     /// Buffers a data frame of a child call. Returns `false` if there is no memory for it.
     pub(crate) fn gather_part(&self, parent: CallId, index: usize, body: &[u8]) -> bool {
-        let stepped = self.table.step(parent, |entry| {
-            let Some(gather) = &mut entry.gather else { return Step::Ignore };
-            let Some(children) = gather.children.get_mut(index) else { return Step::Ignore };
-            let fits = gather.memory.resize(gather.memory.bytes() + body.len());
-            if fits {
-                children.parts.extend_from_slice(body);
-            }
-            Step::Keep(fits)
+        let fits = self.table.update(parent, |call| {
+            let gather = call.answers()?;
+            let child = gather.children.get_mut(index)?;
+            gather.memory.resize(gather.memory.bytes() + body.len()).then(|| child.parts.extend_from_slice(body))
         });
-        matches!(stepped, Stepped::Kept(true))
+        fits.is_some()
     }
 }

@@ -6,14 +6,12 @@ use sinew_access::{Permit, SharedAccess};
 use sinew_connection::{CallQueue, clock};
 use sinew_core::Budget;
 use sinew_observe::{Metrics, Pulse, Readings};
-use sinew_wire::call::{Reply, Status};
 use sinew_wire::{Features, PeerId, ProviderHealth, Refusal, Serve};
 use tokio::task::JoinHandle;
 
 use crate::calls::config::CallsConfig;
 use crate::calls::directory::Directory;
 use crate::calls::endpoint::CallEndpoint;
-use crate::calls::finish::Cause;
 use crate::calls::link::PeerKind;
 use crate::calls::load::{self, ProcedureLoad};
 use crate::calls::router::Router;
@@ -134,10 +132,9 @@ impl Calls {
     /// Reports that dialling `peer` failed. Calls that wait for a link to it try other providers.
     pub fn unreachable(&self, peer: PeerId) {
         let router = self.router();
-        let reply = Reply::failure(0, Status::NotSent, "the provider's node can't be reached");
         let now = clock::now();
         for attempt in router.nodes.unreachable(&peer) {
-            router.end_attempt(attempt, None, Cause::Unreachable, &reply, now);
+            router.not_sent(attempt, "the provider's node can't be reached", now);
         }
     }
 

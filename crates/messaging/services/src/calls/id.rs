@@ -42,6 +42,10 @@ impl Attempt {
         self.call.0 << 8 | self.index as u64
     }
 
+    pub(crate) const fn next(self) -> Self {
+        self.call.attempt(self.index.wrapping_add(1))
+    }
+
     pub(crate) const fn of_number(number: u64) -> Self {
         CallId(number >> 8).attempt(number as u8)
     }

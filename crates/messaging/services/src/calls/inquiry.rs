@@ -8,7 +8,7 @@ use sinew_access::Verb;
 use sinew_wire::call::{Flags, Inquiry, Request, refused_body};
 use sinew_wire::{Features, Refusal};
 
-use crate::calls::entry::Stage;
+use crate::calls::call::Stage;
 use crate::calls::id::Attempt;
 use crate::calls::link::CallLink;
 use crate::calls::provider::LocalProvider;
@@ -33,7 +33,7 @@ impl Router {
     /// Sends an inquiry to the instance that it names.
     pub(crate) fn inquire(self: &Arc<Self>, attempt: Attempt, id: InstanceId, now: Instant) {
         if id.node != self.node {
-            self.table.with(attempt, |entry| entry.stage = Stage::AwaitingLink { node: id.node, target: id.id });
+            self.table.with(attempt, |call| call.on_wait(Stage::AwaitingLink { node: id.node, target: id.id }));
             return self.send_to_node(attempt, id, now);
         }
         match self.instance(id.id) {
@@ -44,7 +44,7 @@ impl Router {
 
     pub(crate) fn inquire_here(self: &Arc<Self>, attempt: Attempt, instance: &LocalProvider, now: Instant) {
         let stage = Stage::AwaitingLink { node: self.node, target: instance.lease.into() };
-        self.table.with(attempt, |entry| entry.stage = stage);
+        self.table.with(attempt, |call| call.on_wait(stage));
         self.dispatch_to_node(attempt, &instance.link, now);
     }
 
@@ -58,7 +58,7 @@ impl Router {
             return false;
         };
 
-        let is_inquiry = self.table.with(attempt, |entry| entry.inquiry.is_some()) == Some(true);
+        let is_inquiry = self.table.with(attempt, |call| call.spec().inquiry.is_some()) == Some(true);
         if is_inquiry {
             self.end_call(attempt, &refused(&refused_body(&Refusal::Unavailable(why.to_owned()))), now);
         }

@@ -17,16 +17,21 @@
 //!  data, credit ──► stream ────────────────────────────────────────────────► to the other end
 //! ```
 //!
-//! These files, and `timers`, `hedge`, `gather`, `coalesce`, `no_provider`, `endless`, `instance`, `inquiry`, `serve`,
+//! These files, and `timers`, `hedge`, `gather`, `coalesce`, `no_provider`, `instance`, `inquiry`, `serve`,
 //! `silence`, `moving`, `offer`, `drain`, `pace`, `notices` and `access`, add methods to one `Router`. The other files
 //! define the state that it holds.
+//!
+//! **A call owns its state.** Only the events of `call::Call` change it. The router locks the call's stripe of the
+//! table, applies an event, and performs the effects after unlocking. Only the frames to the caller that a later event
+//! must not overtake are queued under the lock: credit, gathered answers, the request to send an argument again, and
+//! the notice that a call waits.
 //!
 //! **Each call ends once.** A call has one entry in the call table, and the task that removes the entry ends the call.
 //! Attempts are numbered, so a late reply to an earlier attempt is ignored, unless `silence` has kept that attempt
 //! open. A hedge, or one part of a call to all providers, is a child call with an entry of its own.
 //!
-//! **Statuses are reliable.** `NotSent`, `Overloaded` and `NoProvider` guarantee that no attempt was executed. A call
-//! that may have been executed ends as `Unknown`, and is retried only if it is idempotent.
+//! **Statuses are reliable.** `NotSent`, `Overloaded`, `NoProvider` and `Refused` guarantee that no attempt was
+//! executed. A call that may have been executed ends as `Unknown`, and is retried only if it is idempotent.
 //!
 //! **Everything is bounded** by [`CallsConfig`]. Requests, buffered data and gathered answers are also charged to the
 //! node's memory budget.
@@ -40,15 +45,13 @@ mod access;
 mod alarm;
 mod answers;
 mod cache;
+mod call;
 mod coalesce;
 mod config;
 mod directory;
 mod dispatch;
 mod drain;
-mod early_data;
-mod endless;
 mod endpoint;
-mod entry;
 mod finish;
 mod gather;
 mod handle;
@@ -70,7 +73,6 @@ mod procedures;
 mod provider;
 mod queue;
 mod replies;
-mod resend;
 mod route;
 mod router;
 mod serve;

@@ -15,9 +15,9 @@ use std::time::{Duration, Instant};
 use hashbrown::HashMap;
 use sinew_connection::clock;
 use sinew_wire::PeerId;
-use sinew_wire::call::{Notice, Status, Strategy};
+use sinew_wire::call::Notice;
 
-use crate::calls::entry::{CallEntry, Stage};
+use crate::calls::call::{Call, Stage};
 use crate::calls::id::Attempt;
 use crate::calls::link::CallLink;
 use crate::calls::procedure::Procedure;
@@ -49,31 +49,17 @@ struct Asked {
 impl Router {
     /// Handles the news that a call is waiting at another node, or has stopped waiting.
     pub(crate) fn set_waiting(self: &Arc<Self>, link: &CallLink, attempt: Attempt, is_waiting: bool, now: Instant) {
-        self.table.with(attempt, |entry| match entry.stage.is_at(link) {
-            true if is_waiting => self.list_as_waiting(attempt, entry, now),
-            true => entry.stop_waiting(),
+        self.table.with(attempt, |call| match call.stage().is_at(link) {
+            true if is_waiting => self.list_as_waiting(call, now),
+            true => call.on_started(),
             false => {}
         });
     }
 
     /// Lists a waiting call of a local client, if the call may move.
-    pub(crate) fn list_as_waiting(self: &Arc<Self>, attempt: Attempt, entry: &mut CallEntry, now: Instant) {
-        if !entry.may_retry(Status::NotSent, self.config.attempts, now) {
-            return;
-        }
-        let Some(route) = &mut entry.route else { return };
-        // A hedged call already is at a second provider.
-        if route.strategy != Strategy::Balanced || route.listed.is_some() || route.hedge.is_some() {
-            return;
-        }
-
-        let Some(present) = route.pick else { return };
-        let avoided = route.excluded.iter().copied().chain([present.id]).collect();
-        let (listed, needs_task) = route.procedure.waiting.add(attempt, entry.opened, avoided, present.weight, now);
-        route.listed = Some(listed);
-
-        if needs_task {
-            tokio::spawn(move_calls(Arc::downgrade(self), Arc::clone(&route.procedure)));
+    pub(crate) fn list_as_waiting(self: &Arc<Self>, call: &mut Call, now: Instant) {
+        if let Some(procedure) = call.on_waiting(self.config.attempts, now) {
+            tokio::spawn(move_calls(Arc::downgrade(self), Arc::clone(procedure)));
         }
     }
 
@@ -118,15 +104,12 @@ impl Router {
 
     /// Asks for a waiting call to be returned. The call moves when the answer confirms that it has not started.
     fn recall(self: &Arc<Self>, attempt: Attempt, now: Instant) {
-        let is_here = self.table.with(attempt, |entry| match &entry.stage {
-            Stage::AtNode(link) => {
-                link.queue.push_always(|out| Notice::Recall { call: attempt.number() }.encode(out));
-                false
+        match self.table.with(attempt, |call| call.stage().clone()) {
+            Some(Stage::AtNode(link)) => {
+                link.queue.push_always(|out| Notice::Recall { call: attempt.number() }.encode(out))
             }
-            _ => true,
-        });
-        if is_here == Some(true) {
-            self.give_back(attempt, now);
+            Some(_) => self.give_back(attempt, now),
+            None => {}
         }
     }
 

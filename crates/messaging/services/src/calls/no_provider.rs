@@ -8,10 +8,10 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use sinew_connection::clock;
-use sinew_wire::call::{MissingNodes, Reply, Status, Strategy, not_sent, refused_body};
+use sinew_wire::call::{MissingNodes, Reply, Status, refused_body};
 use sinew_wire::{PeerId, Refusal};
 
-use crate::calls::entry::{CallEntry, ReplyTo, Stage};
+use crate::calls::call::{Call, Stage};
 use crate::calls::id::Attempt;
 use crate::calls::procedure::Procedure;
 use crate::calls::replies::refused;
@@ -29,52 +29,6 @@ const BACKOFF: (Duration, Duration) = (Duration::from_millis(20), Duration::from
 /// Calls resumed before the task yields.
 const BATCH: usize = 256;
 
-/// The most time that a call to all keeps for reporting the members that have not listed their providers.
-const REPORT_TIME: Duration = Duration::from_millis(500);
-
-impl CallEntry {
-    /// Until when a call to all waits for members to list their providers. The caller must still get the result.
-    pub(crate) fn last_moment_for_listings(&self) -> Instant {
-        let length = self.deadline.saturating_duration_since(self.opened);
-        self.opened + length.saturating_sub(REPORT_TIME.min(length / 4))
-    }
-
-    /// Decides whether a call waits after a lookup found no provider and failed with `status`. `returns` is the time
-    /// until which a restart is expected. Returns the status to fail with, and when.
-    pub(crate) fn wait_after_lookup(
-        &self,
-        status: Status,
-        returns: Option<Instant>,
-        now: Instant,
-    ) -> Option<(Status, Instant)> {
-        if !matches!(self.reply_to, ReplyTo::Peer { .. }) {
-            return None;
-        }
-        let was_lost = self.route.as_ref().is_some_and(|route| route.losses > 0);
-        if self.was_queued || was_lost {
-            return Some((Status::NotSent, self.deadline));
-        }
-        let is_to_all = self.route.as_ref().is_some_and(|route| route.strategy == Strategy::All);
-        if is_to_all && status == Status::NotSent && now < self.last_moment_for_listings() {
-            return Some((status, self.last_moment_for_listings()));
-        }
-        // Fail early enough for the caller to learn the reason before its own timeout.
-        let max_wait = self.deadline.saturating_duration_since(self.opened) / 4 * 3;
-        let until = returns?.min(self.opened + max_wait);
-        (until > now).then_some((status, until))
-    }
-
-    /// Whether a call waits when providers exist but none is available. `unreachable` says that some cannot be reached.
-    pub(crate) fn waits_for_provider(&self, unreachable: bool) -> bool {
-        let last = self.route.as_ref().and_then(|route| route.last);
-        let was_lost = last.map_or(unreachable, |last| match last.status {
-            Status::NotSent => last.code != not_sent::DECLINED,
-            status => status == Status::Unknown,
-        });
-        was_lost && matches!(self.reply_to, ReplyTo::Peer { .. })
-    }
-}
-
 /// The end of an error text for a procedure without a provider, if one of the `unseen` nodes is another one than `own`.
 pub fn missing_nodes_text(unseen: &[PeerId], own: PeerId) -> Option<String> {
     let nodes = MissingNodes::names(unseen, Some(own));
@@ -83,27 +37,27 @@ pub fn missing_nodes_text(unseen: &[PeerId], own: PeerId) -> Option<String> {
 
 impl Router {
     /// The text for a call that has found no provider, if a missing node may have one. The SDKs show what follows the `;`.
-    pub(crate) fn name_missing_nodes(&self, entry: &CallEntry, reply: &Reply<'_>) -> Option<String> {
-        let route = entry.route.as_ref().filter(|_| matches!(reply.status, Status::NoProvider | Status::NoPeers))?;
+    pub(crate) fn name_missing_nodes(&self, call: &Call, reply: &Reply<'_>) -> Option<String> {
+        let route = call.route().filter(|_| matches!(reply.status, Status::NoProvider | Status::NoPeers))?;
         let missing = missing_nodes_text(&self.directory.unseen(&route.procedure.name), self.node)?;
         Some(format!("{}{missing}", String::from_utf8_lossy(reply.body)))
     }
 
-    /// Makes a call wait for a reachable provider. At `until` it fails with `status`.
+    /// Makes a call wait for a reachable provider. At `until`, or else at its deadline, it fails with `status`.
     pub(crate) fn wait_for_provider(
         self: &Arc<Self>,
         attempt: Attempt,
         procedure: &Arc<Procedure>,
         status: Status,
-        until: Instant,
+        until: Option<Instant>,
     ) {
         // Update the table and the list under one lock, so that no task sees the call in only one of them.
         let mut waiters = procedure.waiters.lock();
         let ticket = waiters.tickets + 1;
-        let updated = self.table.with(attempt, |entry| {
-            (entry.stage, entry.timer) = (Stage::AwaitingProvider { ticket, status }, until);
-        });
-        if updated.is_none() {
+        let stage = Stage::AwaitingProvider { procedure: Arc::clone(procedure), ticket, status };
+        let waits =
+            |call: &mut Call| call.on_wait(stage).then(|| call.wake_at(until.unwrap_or_else(|| call.deadline())));
+        if self.table.with(attempt, waits).flatten().is_none() {
             return;
         }
         waiters.tickets = ticket;
@@ -124,9 +78,9 @@ impl Router {
         reply: &Reply<'_>,
         now: Instant,
     ) {
-        match self.table.with(attempt, |entry| entry.silent().first().map(|_| entry.deadline)).flatten() {
-            Some(deadline) => self.wait_for_provider(attempt, procedure, Status::NotSent, deadline),
-            None => self.end_call(attempt, reply, now),
+        match self.table.with(attempt, |call| call.silent().is_empty()) {
+            Some(false) => self.wait_for_provider(attempt, procedure, Status::NotSent, None),
+            _ => self.end_call(attempt, reply, now),
         }
     }
 
@@ -134,32 +88,7 @@ impl Router {
     /// SDK tries another node.
     fn refuse_waiting(self: &Arc<Self>, calls: BTreeMap<u64, Attempt>, now: Instant) {
         let body = refused_body(&Refusal::Draining);
-        let refused = refused(&body);
-        let lost = Reply::failure(0, Status::NotSent, "the node is shutting down");
-        for attempt in calls.into_values() {
-            let may_move = self.table.with(attempt, |entry| {
-                !entry.maybe_executed || entry.route.as_ref().is_some_and(|route| route.idempotent)
-            });
-            self.end_call(attempt, if may_move == Some(true) { &refused } else { &lost }, now);
-        }
-    }
-
-    /// Routes a waiting call again. Providers that it already tried are included, since they may have recovered.
-    fn retry_waiting(self: &Arc<Self>, attempt: Attempt, now: Instant) {
-        let waits = self.table.with(attempt, |entry| {
-            let waits = matches!(entry.stage, Stage::AwaitingProvider { .. });
-            if let Some(route) = entry.route.as_mut().filter(|_| waits) {
-                route.excluded = route.silent.iter().map(|one| one.pick.id).collect();
-                // Repeated searches would use up the attempts of a call whose first provider may still answer.
-                if route.silent.is_empty() {
-                    route.asked.clear();
-                }
-            }
-            waits
-        });
-        if waits == Some(true) {
-            self.route(attempt, now);
-        }
+        calls.into_values().for_each(|attempt| self.end_call(attempt, &refused(&body), now));
     }
 }
 
@@ -191,7 +120,9 @@ async fn look_for_providers(router: Weak<Router>, procedure: Arc<Procedure>) {
         (tried, again) = (Some(set.revision), now + backoff);
         let calls = std::mem::take(&mut procedure.waiters.lock().calls);
         for (n, attempt) in calls.into_values().enumerate() {
-            router.retry_waiting(attempt, now);
+            if router.table.with(attempt, Call::on_available) == Some(true) {
+                router.route(attempt, now);
+            }
             if n % BATCH == BATCH - 1 {
                 tokio::task::yield_now().await;
             }

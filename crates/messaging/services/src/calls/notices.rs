@@ -32,8 +32,9 @@ impl Router {
             (PeerKind::Node, Notice::Started { call }) => self.set_waiting(link, Attempt::of_number(call), false, now),
             (PeerKind::Node, Notice::Silent { call }) => self.repeat(link, Attempt::of_number(call), now),
             (PeerKind::Node, Notice::Recall { call }) => {
-                if let Some(id) = link.call(call) {
-                    self.recalled(link, id, now);
+                let own = |id| self.table.update(id, |call| call.came_from(link).then_some(call.attempt().id));
+                if let Some(attempt) = link.call(call).and_then(own) {
+                    self.give_back(attempt, now);
                 }
             }
             (PeerKind::Node, Notice::Want { instance, calls, waited_ms }) => {

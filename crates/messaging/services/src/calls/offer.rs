@@ -5,14 +5,11 @@ use std::time::{Duration, Instant};
 
 use sinew_wire::call::{Notice, Reply, Status, not_sent};
 
-use crate::calls::entry::{CallEntry, ReplyTo, Stage};
-use crate::calls::finish::Cause;
-use crate::calls::id::{Attempt, CallId};
-use crate::calls::link::CallLink;
+use crate::calls::call::{Call, Cause, Stage};
+use crate::calls::id::Attempt;
 use crate::calls::provider::LocalProvider;
 use crate::calls::replies::millis;
 use crate::calls::router::Router;
-use crate::calls::table::{Step, Stepped};
 use crate::calls::waiting::Offer;
 use crate::calls::wants::{Asker, Grant};
 use crate::choice::InstanceId;
@@ -20,39 +17,19 @@ use crate::choice::InstanceId;
 impl Router {
     /// Tells the caller's node, which may be this one, that a queued call could move. Runs under the lock of the call,
     /// so that the news of its start cannot overtake this.
-    pub(crate) fn report_waiting(self: &Arc<Self>, attempt: Attempt, entry: &mut CallEntry, now: Instant) {
-        if entry.route.is_some() {
-            return self.list_as_waiting(attempt, entry, now);
-        }
-
-        if entry.is_balanced_elsewhere
-            && !entry.is_reported
-            && let ReplyTo::Peer { link, number } = &entry.reply_to
-        {
-            // If the link is congested, the next check of the call tries again.
-            let notice = Notice::Waiting { call: *number };
-            entry.is_reported = link.queue.push(|out| notice.encode(out), &[][..]).is_ok();
-        }
-    }
-
-    /// Handles another node's request to return one of its calls.
-    pub(crate) fn recalled(self: &Arc<Self>, link: &CallLink, id: CallId, now: Instant) {
-        let stepped = self.table.step(id, |entry| match entry.came_from(link) {
-            true => Step::Keep(id.attempt(entry.attempt)),
-            false => Step::Ignore,
-        });
-        if let Stepped::Kept(attempt) = stepped {
-            self.give_back(attempt, now);
+    pub(crate) fn report_waiting(self: &Arc<Self>, call: &mut Call, now: Instant) {
+        let Some((link, number)) = call.poll_report() else { return self.list_as_waiting(call, now) };
+        // If the link is congested, the next check of the call tries again.
+        if link.queue.push(|out| Notice::Waiting { call: number }.encode(out), &[][..]).is_ok() {
+            call.on_reported();
         }
     }
 
     /// Ends an attempt that is still in the queue of a local provider, so that the call can go to another provider.
     pub(crate) fn give_back(self: &Arc<Self>, attempt: Attempt, now: Instant) {
-        let queued = self.table.with(attempt, |entry| match &entry.stage {
-            Stage::Queued { instance, ticket } => Some((Arc::clone(instance), *ticket)),
-            _ => None,
-        });
-        let Some(Some((instance, ticket))) = queued else { return };
+        let Some(Stage::Queued { instance, ticket }) = self.table.with(attempt, |call| call.stage().clone()) else {
+            return;
+        };
 
         // Only the task that takes the call out of the queue may start it. So this proves that it has not started.
         if instance.unqueue(ticket) {

@@ -8,10 +8,8 @@ use std::time::{Duration, Instant};
 use sinew_wire::call::{Flags, Request};
 use sinew_wire::{OverQuota, Quota};
 
-use crate::calls::entry::{CallEntry, ReplyTo, Stage};
-use crate::calls::id::Attempt;
+use crate::calls::call::Call;
 use crate::calls::link::CallLink;
-use crate::calls::router::Router;
 
 /// A piece of credit is this fraction of a second's bytes.
 const PIECES_PER_SECOND: u32 = 8;
@@ -41,38 +39,25 @@ pub(crate) fn charge_request(
     Ok(delay)
 }
 
-impl Router {
-    /// Leaves it to the call's timer to route the call.
-    pub(crate) fn route_at(&self, attempt: Attempt, at: Instant) {
-        self.table.with(attempt, |entry| {
-            entry.stage = Stage::Paced;
-            entry.timer = entry.timer.min(at);
-        });
+/// Gives the caller `bytes` and the withheld credit, as far as its quota allows. The call's timer sends the rest.
+pub(crate) fn credit_caller(call: &mut Call, bytes: u32, now: Instant) {
+    let upload = call.upload();
+    let is_sending = upload.is_open() || upload.hedge().is_some();
+    let owed = upload.withhold(0).saturating_add(bytes);
+    let Some((link, number)) = call.peer().filter(|_| owed > 0) else { return };
+    let Some(allowed) = link.rate().filter(|_| is_sending) else {
+        return link.queue.send_credit((number, false), owed);
+    };
+
+    let delay = link.permit.charge(0, now.checked_sub(HEADROOM).unwrap_or(now));
+    let piece = if delay.is_zero() { allowed.div_ceil(PIECES_PER_SECOND.into()).min(owed.into()) as u32 } else { 0 };
+    link.queue.send_credit((number, false), piece);
+    if bytes > 0 && piece == 0 {
+        link.permit.record_quota(OverQuota { quota: Quota::Rate, allowed });
     }
-}
 
-impl CallEntry {
-    /// Gives the caller `bytes` and the withheld credit, as far as its quota allows. The call's timer sends the rest.
-    pub(crate) fn credit_caller(&mut self, bytes: u32, now: Instant) {
-        let ReplyTo::Peer { link, number } = &self.reply_to else { return };
-        let owed = std::mem::take(&mut self.withheld).saturating_add(bytes);
-        let is_sending = !self.in_ended || self.upload_to.is_some();
-        let Some(allowed) = link.rate().filter(|_| is_sending) else {
-            return link.queue.send_credit((*number, false), owed);
-        };
-
-        let delay = link.permit.charge(0, now.checked_sub(HEADROOM).unwrap_or(now));
-        let piece =
-            if delay.is_zero() { allowed.div_ceil(PIECES_PER_SECOND.into()).min(owed.into()) as u32 } else { 0 };
-        link.queue.send_credit((*number, false), piece);
-
-        self.withheld = owed - piece;
-        if self.withheld > 0 {
-            let pause = if piece > 0 { Duration::from_secs(1) / PIECES_PER_SECOND } else { delay };
-            self.timer = self.timer.min(now + pause);
-        }
-        if bytes > 0 && piece == 0 {
-            link.permit.record_quota(OverQuota { quota: Quota::Rate, allowed });
-        }
+    if piece < owed {
+        call.upload().withhold(owed - piece);
+        call.wake_by(now + if piece > 0 { Duration::from_secs(1) / PIECES_PER_SECOND } else { delay });
     }
 }

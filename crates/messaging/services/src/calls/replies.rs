@@ -25,6 +25,11 @@ pub(crate) fn too_late(retry_after_ms: u32) -> Reply<'static> {
     Reply { code: MERELY_BUSY, ..overloaded(retry_after_ms, "the provider is too busy to meet the deadline") }
 }
 
+/// Whether this is a [`Status::NotSent`] reply with this code of [`sinew_wire::call::not_sent`].
+pub(crate) fn is_not_sent(reply: &Reply<'_>, code: u16) -> bool {
+    reply.status == Status::NotSent && reply.code == code
+}
+
 /// A time as the frames carry it.
 pub(crate) fn millis(time: Duration) -> u32 {
     u32::try_from(time.as_millis()).unwrap_or(u32::MAX)

@@ -4,17 +4,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use sinew_connection::clock;
-use sinew_wire::call::{CallFrame, Flags, Reply, Status, Strategy, not_sent};
+use sinew_wire::call::{CallFrame, Flags, Reply, Status, Strategy};
 
-use crate::calls::entry::{Caching, LastFailure, Stage};
-use crate::calls::finish::Cause;
+use crate::calls::call::{Call, Cause, Routing, Stage, Stranded};
 use crate::calls::id::Attempt;
 use crate::calls::node_links::LinkLookup;
 use crate::calls::procedure::{Chosen, Picked, Procedure, Unavailable};
 use crate::calls::provider::{Admission, Applicant, LocalProvider};
 use crate::calls::replies::{BUSY_MS, FULL_OF_STREAMS, overloaded, too_late};
 use crate::calls::router::Router;
-use crate::calls::wants::Asker;
 use crate::choice::{Choice, InstanceId, Urgency};
 use crate::find::{Providers, ProvidersError, Scope};
 
@@ -32,19 +30,8 @@ impl Router {
 
     /// `all` is the result of a lookup of all providers. The attempt goes on with it, even if it is incomplete.
     fn route_among(self: &Arc<Self>, attempt: Attempt, all: Option<&Arc<Providers>>, now: Instant) {
-        let inputs = self.table.with(attempt, |entry| {
-            entry.stage = Stage::Routing;
-            let route = entry.route.as_ref()?;
-            // A sticky call needs the key in its request.
-            let request = (route.strategy == Strategy::Sticky).then(|| entry.request.clone());
-            let may_use_cache = matches!(route.caching, Caching::Allowed) && entry.is_unary();
-            let procedure = Arc::clone(&route.procedure);
-            let search = route.search().map(|asked| (entry.urgency(), asked));
-            Some((procedure, route.strategy, request, route.excluded.clone(), may_use_cache, route.offered, search))
-        });
-        let Some(Some((procedure, strategy, request, excluded, may_use_cache, offered, search))) = inputs else {
-            return;
-        };
+        let Some(Some(routing)) = self.table.with(attempt, Call::on_routing) else { return };
+        let Routing { procedure, strategy, request, excluded, may_use_cache, offered, search } = routing;
         if let Some(chosen) = offered.and_then(|id| procedure.choose_taker(&id, now)) {
             self.counts.moved.inc();
             return self.send(attempt, &procedure, chosen, now);
@@ -87,41 +74,15 @@ impl Router {
             return self.none_available(attempt, procedure, procedure.unavailable(now), now);
         };
 
-        self.table.with(attempt, |entry| entry.route.iter_mut().for_each(|route| route.asked.push(picked.pick.id)));
+        self.table.with(attempt, |call| call.on_asked(picked.pick.id));
         self.counts.retried.inc();
         self.send(attempt, procedure, picked, now);
     }
 
     /// Sends a call to the instance that was chosen.
-    pub(crate) fn send(
-        self: &Arc<Self>,
-        attempt: Attempt,
-        procedure: &Procedure,
-        Picked { pick, idempotent, series }: Picked,
-        now: Instant,
-    ) {
-        let updated = self.table.with(attempt, |entry| {
-            let Some(route) = &mut entry.route else { return None };
-            route.pick = Some(pick);
-            route.series = series;
-            route.idempotent |= idempotent;
-            route.offered = route.offered.filter(|id| *id == pick.id);
-            let offered_to = route.offered.map(|_| Asker::ThisNode);
-            if pick.id.node != self.node {
-                entry.stage = Stage::AwaitingLink { node: pick.id.node, target: pick.id.id };
-            }
-
-            let is_endless = entry.endless.is_some();
-            let call = Applicant {
-                attempt,
-                priority: entry.priority,
-                key: entry.key,
-                deadline: entry.deadline,
-                is_endless,
-                offered_to,
-            };
-            Some((call, entry.wants_hedge()))
-        });
+    pub(crate) fn send(self: &Arc<Self>, attempt: Attempt, procedure: &Procedure, picked: Picked, now: Instant) {
+        let pick = picked.pick;
+        let updated = self.table.with(attempt, |call| Some((call.on_chosen(picked, self.node)?, call.wants_hedge())));
         // Cancelled meanwhile.
         let Some(Some((call, wants_hedge))) = updated else {
             return procedure.not_used(&pick, now);
@@ -182,22 +143,10 @@ impl Router {
 
     /// Records that a call is queued, unless it has already been dispatched or has ended.
     fn queued(self: &Arc<Self>, attempt: Attempt, instance: &Arc<LocalProvider>, ticket: u64, now: Instant) {
-        let updated = self.table.with(attempt, |entry| match &entry.stage {
-            Stage::Routing => {
-                entry.stage = Stage::Queued { instance: Arc::clone(instance), ticket };
-                entry.was_queued = true;
-                // A call has only one timer, and a hedged call uses it to start the hedge.
-                if entry.wants_hedge() {
-                    return self.report_waiting(attempt, entry, now);
-                }
-
-                entry.schedule_check(self.config.first_check, now);
-                let is_balanced = entry.route.as_ref().is_some_and(|route| route.strategy == Strategy::Balanced);
-                if is_balanced || entry.is_balanced_elsewhere {
-                    entry.timer = entry.timer.min(now + self.config.move_after);
-                }
+        let updated = self.table.with(attempt, |call| {
+            if call.on_queued(instance, ticket, &self.config, now) {
+                self.report_waiting(call, now);
             }
-            _taken_up => {}
         });
         if updated.is_none() {
             instance.unqueue(ticket);
@@ -227,10 +176,9 @@ impl Router {
 
     /// Looks up the providers of a procedure, then routes the call again.
     pub(crate) fn resolve(self: &Arc<Self>, attempt: Attempt, procedure: &Arc<Procedure>, scope: Scope) {
-        if self.table.with(attempt, |entry| entry.stage = Stage::Resolving).is_none() {
-            return;
+        if self.table.with(attempt, |call| call.on_wait(Stage::Resolving(Arc::clone(procedure)))) == Some(true) {
+            self.look_up(Some(attempt), procedure, scope);
         }
-        self.look_up(Some(attempt), procedure, scope);
     }
 
     /// Asks the nodes whose providers are not listed yet, in the background.
@@ -262,7 +210,7 @@ impl Router {
 
     /// Routes a call that waited for a lookup.
     fn resume(self: &Arc<Self>, attempt: Attempt, all: Option<&Arc<Providers>>, now: Instant) {
-        if self.table.with(attempt, |entry| matches!(entry.stage, Stage::Resolving)) == Some(true) {
+        if self.table.with(attempt, |call| matches!(call.stage(), Stage::Resolving(_))) == Some(true) {
             self.route_among(attempt, all, now);
         }
     }
@@ -287,9 +235,9 @@ impl Router {
     ) {
         let returns = self.directory.returns_until(&procedure.name);
         if let Some(Some((status, until))) =
-            self.table.with(attempt, |entry| entry.wait_after_lookup(status, returns, now))
+            self.table.with(attempt, |call| call.wait_after_lookup(status, returns, now))
         {
-            return self.wait_for_provider(attempt, procedure, status, until);
+            return self.wait_for_provider(attempt, procedure, status, Some(until));
         }
         self.end_call(attempt, &Reply::failure(0, status, text), now);
     }
@@ -302,26 +250,10 @@ impl Router {
         Unavailable { providers, next, unreachable, resting, is_partial }: Unavailable,
         now: Instant,
     ) {
-        // A missing provider suggests that the set is stale, so look it up again, once.
-        let is_stale = self.table.with(attempt, |entry| {
-            let route = entry.route.as_mut()?;
-            let missed =
-                route.last.is_some_and(|last| last.status == Status::NotSent && last.code != not_sent::DECLINED);
-            let first = !std::mem::replace(&mut route.resolved, true);
-            let last = route.last;
-            let declined = route.declined.clone();
-            // A draining node does not wait for providers, so it asks for them now.
-            let is_busy = self.is_draining() || last.is_some_and(|last| last.status == Status::Overloaded);
-            let needs_others = is_busy || providers == 0 || resting.is_some();
-            Some((
-                missed && first,
-                needs_others && !std::mem::replace(&mut route.has_asked_all, true),
-                last,
-                declined,
-                entry.waits_for_provider(unreachable).then_some(entry.deadline),
-            ))
-        });
-        let Some(Some((is_stale, may_ask_all, last, declined, waits))) = is_stale else { return };
+        // A draining node does not wait for providers, so it asks for them now.
+        let needs_others = self.is_draining() || providers == 0 || resting.is_some();
+        let stranded = self.table.with(attempt, |call| call.on_stranded(unreachable, needs_others));
+        let Some(Some(Stranded { is_stale, may_ask_all, waits, last, declined })) = stranded else { return };
         if is_stale {
             self.directory.forget(&procedure.name);
             return self.resolve(attempt, procedure, Scope::Sample);
@@ -329,17 +261,17 @@ impl Router {
         if may_ask_all && procedure.lacks_others() {
             return self.resolve(attempt, procedure, Scope::All);
         }
-        if let Some(deadline) = waits {
-            return self.wait_for_provider(attempt, procedure, Status::NotSent, deadline);
+        if waits {
+            return self.wait_for_provider(attempt, procedure, Status::NotSent, None);
         }
         let reply = match last {
-            Some(LastFailure { status, code, retry_after_ms }) => {
-                let reason = declined.as_deref().filter(|_| status == Status::NotSent);
-                let text = reason.unwrap_or(match status {
-                    Status::Overloaded => "the providers are overloaded",
+            Some(last) => {
+                let text = match (last.status, &declined) {
+                    (Status::NotSent, Some(reason)) => &**reason,
+                    (Status::Overloaded, _) => "the providers are overloaded",
                     _ => "no other provider is available",
-                });
-                Reply { code, retry_after_ms, ..Reply::failure(0, status, text) }
+                };
+                Reply { body: text.as_bytes(), ..last }
             }
             None if resting.is_some() => Reply::failure(0, Status::NotSent, resting.unwrap_or_default()),
             None if providers == 0 => {
@@ -359,8 +291,7 @@ impl Router {
     }
 
     pub(crate) fn provider_gone(self: &Arc<Self>, attempt: Attempt, now: Instant) {
-        let reply = Reply::failure(0, Status::NotSent, "there is no such provider any more");
-        self.end_attempt(attempt, None, Cause::Gone, &reply, now);
+        self.not_sent(attempt, "there is no such provider any more", now);
     }
 
     pub(crate) fn overloaded(self: &Arc<Self>, attempt: Attempt, after_ms: u32, text: &str, now: Instant) {

@@ -4,10 +4,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use sinew_connection::clock;
-use sinew_wire::call::{Reply, Status};
 use sinew_wire::{ProviderHealth, Refusal, Serve, rollout};
 
-use crate::calls::finish::Cause;
 use crate::calls::provider::LocalProvider;
 use crate::calls::router::Router;
 use crate::find::{AnnounceSpec, Owner, Stamp};
@@ -108,10 +106,9 @@ impl Router {
             instances.by_lease.remove(&lease);
         }
         drop(instances);
-        let reply = Reply::failure(0, Status::NotSent, "the provider left while the call was queued");
         instance.close();
         for attempt in instance.take_queued() {
-            self.end_attempt(attempt, None, Cause::Gone, &reply, now);
+            self.not_sent(attempt, "the provider left while the call was queued", now);
         }
     }
 

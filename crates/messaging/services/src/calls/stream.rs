@@ -7,30 +7,15 @@ use sinew_connection::CallQueueError;
 use sinew_wire::call::{Data, DataFlags, INITIAL_WINDOW, refused_body};
 use sinew_wire::{Limit, Refusal};
 
-use crate::calls::early_data::EarlyData;
-use crate::calls::entry::{CallEntry, ReplyTo};
-use crate::calls::finish::Cause;
+use crate::calls::call::{Answered, Call, Cause, Forward, ReplyTo, Stage, Step, Violation};
 use crate::calls::id::{Attempt, CallId};
 use crate::calls::link::CallLink;
-use crate::calls::replies::{BUSY_MS, CONGESTED, OUT_OF_MEMORY, overloaded, refused};
+use crate::calls::pace::credit_caller;
+use crate::calls::replies::{BUSY_MS, CONGESTED, FULL_OF_STREAMS, OUT_OF_MEMORY, overloaded, refused};
 use crate::calls::router::Router;
-use crate::calls::table::{Step, Stepped};
-
-/// What to do with a data frame.
-enum Action {
-    /// Forward it on this link, under this call number.
-    Forward(Arc<CallLink>, u64),
-    /// Add it to a gathered answer: the parent call, the answer's index, and whether the provider has credit left.
-    Gathered(CallId, usize, bool),
-    /// Give it to this hedge of the call.
-    Hedge(CallId),
-    /// Nothing: it was buffered or ignored.
-    Done,
-    /// Close the sender's connection.
-    Violation(Refusal),
-    /// Fail the call, because there is no memory to buffer the frame.
-    NoRoom,
-}
+use crate::calls::service_time::TimeSample;
+use crate::calls::table::Stepped;
+use crate::choice::Outcome;
 
 impl Router {
     pub(crate) fn data_from_caller(
@@ -44,79 +29,36 @@ impl Router {
         }
 
         let Some(id) = link.call(data.call) else { return Ok(()) };
-        self.data_for(id, &|entry| entry.came_from(link), data, now)
+        self.data_for(id, Some(link), data, now)
     }
 
-    /// Handles a caller's data frame for the call `id`, if that call satisfies `is_meant`.
+    /// Handles a caller's data frame for the call `id`. `from` is `None` for a hedge, which gets it from its parent.
     fn data_for(
         self: &Arc<Self>,
         id: CallId,
-        is_meant: &dyn Fn(&CallEntry) -> bool,
+        from: Option<&CallLink>,
         data: &Data<'_>,
         now: Instant,
     ) -> Result<(), Refusal> {
-        let stepped = self.table.step(id, |entry| match is_meant(entry) {
-            true => Step::Keep((
-                self.check_caller_data(id, entry, data),
-                id.attempt(entry.attempt),
-                entry.stage.is_dispatched(),
-            )),
+        let stepped = self.table.step(id, |call| match from.is_none_or(|link| call.came_from(link)) {
+            true => call.on_caller_data(data, &self.budget),
             false => Step::Ignore,
         });
-        let Stepped::Kept((action, attempt, was_dispatched)) = stepped else { return Ok(()) };
-        match action {
-            Action::Forward(to, number) => {
+        match stepped {
+            Stepped::Kept(Ok(Forward::To(to, number))) => {
                 if to.send_data(number, data.flags, data.body.into()) == Err(CallQueueError::Full) {
-                    self.lost(attempt, CONGESTED, now);
+                    self.lost(Attempt::of_number(number), CONGESTED, now);
                 }
             }
-            Action::Hedge(hedge) => return self.data_for(hedge, &|_| true, data, now),
-            Action::Violation(refusal) => return Err(refusal),
-            Action::NoRoom if was_dispatched => self.lost(attempt, OUT_OF_MEMORY, now),
-            Action::NoRoom => self.end_call(attempt, &overloaded(BUSY_MS, OUT_OF_MEMORY), now),
-            Action::Gathered(..) | Action::Done => {}
+            Stepped::Kept(Ok(Forward::Hedge(hedge))) => return self.data_for(hedge, None, data, now),
+            Stepped::Kept(Err(violation)) => return Err(self.refusal(violation)),
+            Stepped::Taken(call) => {
+                let cause = if call.stage().is_dispatched() { Cause::Lost } else { Cause::Replied };
+                self.finish(call, cause, &overloaded(BUSY_MS, OUT_OF_MEMORY), now);
+            }
+            Stepped::Kept(Ok(_)) | Stepped::Nothing => {}
         }
         Ok(())
-    }
-
-    fn check_caller_data(&self, id: CallId, entry: &mut CallEntry, data: &Data<'_>) -> Action {
-        match (entry.stale_uploads, data.flags.contains(DataFlags::AGAIN)) {
-            (0, false) => {}
-            (0, true) => return Action::Violation(Refusal::Protocol("an argument that was not asked for".to_owned())),
-            (_, is_answer) => {
-                entry.stale_uploads -= u16::from(is_answer);
-                return Action::Done;
-            }
-        }
-        if let Some(hedge) = entry.upload_to {
-            return Action::Hedge(hedge);
-        }
-
-        if entry.in_ended {
-            return Action::Violation(Refusal::Protocol("a data frame after the end of its stream".to_owned()));
-        }
-        if entry.awaits_acceptance() {
-            return Action::Violation(Refusal::Protocol("a data frame before its stream was accepted".to_owned()));
-        }
-        let credit = u32::try_from(data.body.len()).ok().and_then(|bytes| entry.in_credit.checked_sub(bytes));
-        let Some(credit) = credit.filter(|credit| *credit >= entry.withheld) else {
-            return Action::Violation(self.beyond_credit());
-        };
-        entry.in_credit = credit;
-        entry.in_ended = data.flags.contains(DataFlags::END);
-        if let Some(link) = entry.stage.link()
-            && !entry.dispatching
-        {
-            return Action::Forward(Arc::clone(link), id.attempt(entry.attempt).number());
-        }
-        let early_data = match &mut entry.early_data {
-            Some(early_data) => early_data,
-            none => {
-                let Some(memory) = self.budget.try_reserve(0) else { return Action::NoRoom };
-                none.insert(Box::new(EarlyData::new(memory)))
-            }
-        };
-        if early_data.push(data.flags, data.body) { Action::Done } else { Action::NoRoom }
     }
 
     /// Handles a data frame from a provider or from its node.
@@ -127,31 +69,28 @@ impl Router {
         now: Instant,
     ) -> Result<(), Refusal> {
         let attempt = Attempt::of_number(data.call);
-        if data.flags.contains(DataFlags::ACCEPTED) {
-            self.accepted(link, attempt, now)?;
-        }
-
-        let checked = self.table.with(attempt, |entry| {
-            let is_sender = entry.stage.is_at(link);
-            is_sender.then(|| {
-                let first = entry.first_answer();
-                (
-                    !entry.silent().is_empty(),
-                    first,
-                    self.check_provider_data(entry, data),
-                    entry.route.as_mut().and_then(|route| route.hedge.take()),
-                )
-            })
-        });
-        let Some(Some((has_silent, first, action, hedge))) = checked else {
+        let answered = self.table.with(attempt, |call| call.on_provider_data(link, data, now));
+        let Some(Some(Answered { forward, first, accepted, hedge, has_silent })) = answered else {
             return if self.resume_silent(link, attempt, now) {
                 self.data_from_provider(link, data, now)
             } else {
                 Ok(())
             };
         };
-        if let Some((procedure, pick)) = first {
-            procedure.streaming(&pick, now);
+        match (first, &accepted) {
+            (Some((procedure, pick)), &Some((_, latency))) => {
+                procedure.accepted(
+                    &pick,
+                    Outcome::Success { latency, load: 0, health: procedure.listed_health(pick.id) },
+                    now,
+                );
+            }
+            (Some((procedure, pick)), None) => procedure.streaming(&pick, now),
+            (None, _) => {}
+        }
+        if let Some((Stage::AtProvider(instance), took)) = accepted {
+            self.free_slot(&instance, TimeSample::Answered(took), now);
+            self.reject_queued(&instance, instance.take_excess_streams(), |after| overloaded(after, FULL_OF_STREAMS));
         }
         if let Some(hedge) = hedge {
             self.cancel_call(hedge, now);
@@ -159,42 +98,20 @@ impl Router {
         if has_silent {
             self.cancel_silent(attempt.call, |_| true, now);
         }
-        match action {
-            Action::Forward(to, number) => {
+        match forward.map_err(|violation| self.end_violated(attempt, violation, now))? {
+            Forward::To(to, number) => {
                 if to.send_data(number, data.flags, data.body.into()) == Err(CallQueueError::Full) {
                     self.lost(attempt, "the link to the caller is congested", now);
                 }
             }
-            Action::Violation(refusal) => {
-                self.end_refused(attempt, &refusal, now);
-                return Err(refusal);
-            }
-            Action::Gathered(parent, index, more) => {
-                if !self.gather_part(parent, index, data.body) || !more {
+            Forward::Gather { parent, index, has_credit } => {
+                if !self.gather_part(parent, index, data.body) || !has_credit {
                     self.lost(attempt, "the answer is too large for a call to all providers", now);
                 }
             }
-            Action::Done | Action::NoRoom | Action::Hedge(_) => {}
+            Forward::Hedge(_) | Forward::Nowhere => {}
         }
         Ok(())
-    }
-
-    fn check_provider_data(&self, entry: &mut CallEntry, data: &Data<'_>) -> Action {
-        if data.flags.contains(DataFlags::AGAIN) {
-            return Action::Violation(Refusal::Protocol("only the caller's node may ask for an argument".to_owned()));
-        }
-        let Some(credit) = u32::try_from(data.body.len()).ok().and_then(|bytes| entry.out_credit.checked_sub(bytes))
-        else {
-            return Action::Violation(self.beyond_credit());
-        };
-        entry.out_credit = credit;
-        entry.has_streamed = true;
-        match &entry.reply_to {
-            ReplyTo::Peer { link, number } => Action::Forward(Arc::clone(link), *number),
-            ReplyTo::Gather { parent, index } => Action::Gathered(*parent, *index, credit > 0),
-            // A hedge has no window, so the frame is empty.
-            ReplyTo::Hedge { .. } => Action::Done,
-        }
     }
 
     /// Forwards a caller's credit to the provider.
@@ -206,22 +123,12 @@ impl Router {
         now: Instant,
     ) -> Result<(), Refusal> {
         let Some(id) = link.call(number) else { return Ok(()) };
-        let stepped = self.table.step(id, |entry| {
-            if !entry.came_from(link) {
-                return Step::Ignore;
-            }
-            let Some(granted) = grant(&mut entry.out_credit, bytes, self.config.max_window, link) else {
-                return Step::Keep(Err(self.beyond_credit()));
-            };
-            // Credit that arrives before dispatch becomes part of the request's window.
-            if let Some(to) = entry.stage.link() {
-                to.queue.send_credit((id.attempt(entry.attempt).number(), true), granted);
-            }
-            Step::Keep(Ok(()))
-        });
-        let Stepped::Kept(result) = stepped else { return Ok(()) };
-        result?;
-        self.send_gathered(id, now);
+        let most = self.config.max_window;
+        let granted = self.table.update(id, |call| call.came_from(link).then(|| call.on_caller_credit(bytes, most)));
+        match granted.transpose().map_err(|violation| self.refusal(violation))? {
+            Some((Forward::To(to, number), bytes)) => to.queue.send_credit((number, true), bytes),
+            _ => self.send_gathered(id, now),
+        }
         Ok(())
     }
 
@@ -235,61 +142,65 @@ impl Router {
     ) -> Result<(), Refusal> {
         let attempt = Attempt::of_number(number);
         let most = self.config.max_window.max(INITIAL_WINDOW);
-        let stepped = self.table.step(attempt.call, |entry| {
-            if entry.attempt != attempt.index || !entry.stage.is_at(link) {
-                return Step::Ignore;
+        // The credit of a hedge goes to the caller of its parent.
+        let for_parent = self.table.with(attempt, |call| {
+            let granted = call.on_provider_credit(link, bytes, most)?;
+            if let ReplyTo::Hedge { parent } = call.spec().reply_to {
+                return Ok(Some((parent, granted)));
             }
-            let Some(granted) = grant(&mut entry.in_credit, bytes, most, link) else {
-                return Step::Keep(Err(self.beyond_credit()));
-            };
-            if let ReplyTo::Hedge { parent } = entry.reply_to {
-                return Step::Keep(Ok(Some((parent, granted))));
-            }
-            credit_to_caller(entry, None, granted, now);
-            Step::Keep(Ok(None))
+            pass_credit(call, None, granted, now);
+            Ok(None)
         });
 
-        match stepped {
-            Stepped::Kept(Ok(Some((parent, granted)))) => {
-                self.table.step(parent, |entry| {
-                    credit_to_caller(entry, Some(attempt.call), granted, now);
-                    Step::Keep(())
-                });
-                Ok(())
-            }
-            Stepped::Kept(Err(refusal)) => {
-                self.end_refused(attempt, &refusal, now);
-                Err(refusal)
-            }
-            _ => Ok(()),
+        let for_parent = for_parent.transpose().map_err(|violation| self.end_violated(attempt, violation, now))?;
+        if let Some(Some((parent, granted))) = for_parent {
+            self.table.update(parent, |call| pass_credit(call, Some(attempt.call), granted, now));
+        }
+        Ok(())
+    }
+
+    /// Gives the endless streams that match a last deadline.
+    pub(crate) fn drain_endless(&self, matches: impl Fn(&Call) -> bool, now: Instant) {
+        if self.endless.count() == 0 {
+            return;
+        }
+        for attempt in self.table.find(|call| call.is_endless() && matches(call)) {
+            self.table.with(attempt, |call| call.on_drain(now));
         }
     }
 
-    fn beyond_credit(&self) -> Refusal {
-        Refusal::Limit { limit: Limit::CallCredit, allowed: self.config.max_window.into() }
+    fn refusal(&self, violation: Violation) -> Refusal {
+        match violation {
+            Violation::Protocol(text) => Refusal::Protocol(text.to_owned()),
+            Violation::BeyondCredit => {
+                Refusal::Limit { limit: Limit::CallCredit, allowed: self.config.max_window.into() }
+            }
+        }
     }
 
-    /// Ends a call whose provider broke the protocol.
-    fn end_refused(self: &Arc<Self>, attempt: Attempt, refusal: &Refusal, now: Instant) {
-        self.end_attempt(attempt, None, Cause::Lost, &refused(&refused_body(refusal)), now);
+    /// Ends a call whose provider broke the protocol. Returns the reason for closing its connection.
+    fn end_violated(self: &Arc<Self>, attempt: Attempt, violation: Violation, now: Instant) -> Refusal {
+        let refusal = self.refusal(violation);
+        if let Some(call) = self.table.take_if(attempt.call, |call| call.attempt().id == attempt) {
+            self.finish(call, Cause::Lost, &refused(&refused_body(&refusal)), now);
+        }
+        refusal
     }
 }
 
 /// Forwards the credit of a call's provider, or that of its `hedge`, if the caller's data is going to that provider.
-fn credit_to_caller(entry: &mut CallEntry, hedge: Option<CallId>, bytes: u32, now: Instant) {
-    if entry.upload_to == hedge {
-        entry.credit_caller(bytes, now);
-    }
+fn pass_credit(call: &mut Call, hedge: Option<CallId>, bytes: u32, now: Instant) -> Option<()> {
+    (bytes > 0 && call.upload().hedge() == hedge).then(|| credit_caller(call, bytes, now))
 }
 
-/// Adds `bytes` to `credit`, up to `most`, and returns the amount added. Returns `None` if a client grants too much.
-/// Another node may have a higher limit, so its excess is only ignored.
-fn grant(credit: &mut u32, bytes: u32, most: u32, link: &CallLink) -> Option<u32> {
-    let room = most.saturating_sub(*credit);
-    if bytes > room && link.is_client() {
-        return None;
+/// Asks the caller to send its argument again, if the last event needs that. Runs with the call locked, because it
+/// would otherwise discard an answer that has begun meanwhile.
+pub(crate) fn ask_for_argument(call: &mut Call) {
+    if call.upload().poll_resend()
+        && let Some((link, number)) = call.peer()
+    {
+        // Credit for the previous upload must not arrive after this frame. No answer has begun, so only credit is lost.
+        link.queue.discard((number, false));
+        link.queue.push_always(|out| Data { call: number, flags: DataFlags::AGAIN, body: &[] }.encode(out));
     }
-    let granted = bytes.min(room);
-    *credit += granted;
-    Some(granted)
 }

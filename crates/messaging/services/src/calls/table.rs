@@ -7,25 +7,15 @@ use std::time::Instant;
 use parking_lot::Mutex;
 
 use crate::calls::alarm::Alarm;
-use crate::calls::entry::CallEntry;
+use crate::calls::call::{Call, Step};
 use crate::calls::id::{Attempt, CallId, MAX_STRIPES, SLOT_BITS};
-
-/// What the closure of [`Table::step`] decides.
-pub(crate) enum Step<R> {
-    /// The event does not apply to this call.
-    Ignore,
-    /// Keep the call in the table.
-    Keep(R),
-    /// Remove the call. The task that receives it must finish it.
-    Take,
-}
 
 /// The result of [`Table::step`].
 pub(crate) enum Stepped<R> {
     /// The call does not exist, or the event did not apply.
     Nothing,
     Kept(R),
-    Taken(Box<CallEntry>),
+    Taken(Box<Call>),
 }
 
 /// The open calls, split into stripes with a lock each. A task holds at most one stripe's lock.
@@ -49,7 +39,7 @@ struct Stripe {
 #[derive(Debug)]
 struct Slot {
     generation: u32,
-    entry: Option<Box<CallEntry>>,
+    entry: Option<Box<Call>>,
 }
 
 impl Table {
@@ -75,12 +65,12 @@ impl Table {
     }
 
     /// Adds a call. Returns `None` if the table is full.
-    pub(crate) fn insert(&self, entry: Box<CallEntry>) -> Option<CallId> {
+    pub(crate) fn insert(&self, mut entry: Box<Call>) -> Option<CallId> {
         if self.open.fetch_add(1, Ordering::Relaxed) >= self.max {
             self.open.fetch_sub(1, Ordering::Relaxed);
             return None;
         }
-        let at = entry.timer;
+        let at = entry.timer();
         let number = self.next.fetch_add(1, Ordering::Relaxed) % self.stripes.len();
         let mut stripe = self.stripes[number].lock();
         let Stripe { slots, free, timers } = &mut *stripe;
@@ -89,8 +79,9 @@ impl Table {
             (slots.len() - 1) as u32
         });
         let vacant = &mut slots[slot as usize];
-        vacant.entry = Some(entry);
         let id = CallId::new(vacant.generation, slot, number);
+        entry.on_inserted(id);
+        vacant.entry = Some(entry);
         timers.insert((at, slot));
         drop(stripe);
         self.alarm.set(at);
@@ -99,12 +90,12 @@ impl Table {
 
     /// Adds a child call unless the table is half full. One call may have thousands of children, which must not crowd
     /// out other callers.
-    pub(crate) fn insert_child(&self, entry: Box<CallEntry>) -> Option<CallId> {
+    pub(crate) fn insert_child(&self, entry: Box<Call>) -> Option<CallId> {
         if self.open() < self.max / 2 { self.insert(entry) } else { None }
     }
 
-    /// Runs a closure on a call under its stripe's lock. The closure may change the call or have it removed.
-    pub(crate) fn step<R>(&self, id: CallId, update: impl FnOnce(&mut CallEntry) -> Step<R>) -> Stepped<R> {
+    /// Applies an event to a call under its stripe's lock, and removes the call if the event ends it.
+    pub(crate) fn step<R>(&self, id: CallId, update: impl FnOnce(&mut Call) -> Step<R>) -> Stepped<R> {
         let Some(stripe) = self.stripes.get(id.stripe()) else { return Stepped::Nothing };
         let mut stripe = stripe.lock();
         let Stripe { slots, free, timers } = &mut *stripe;
@@ -113,11 +104,11 @@ impl Table {
             return Stepped::Nothing;
         };
         let Some(entry) = &mut slot.entry else { return Stepped::Nothing };
-        let timer = entry.timer;
+        let timer = entry.timer();
         match update(entry) {
             Step::Ignore => Stepped::Nothing,
             Step::Keep(result) => {
-                let at = entry.timer;
+                let at = entry.timer();
                 if at != timer {
                     timers.remove(&(timer, number));
                     timers.insert((at, number));
@@ -126,7 +117,7 @@ impl Table {
                 }
                 Stepped::Kept(result)
             }
-            Step::Take => {
+            Step::End => {
                 timers.remove(&(timer, number));
                 slot.generation = slot.generation.wrapping_add(1);
                 free.push(number);
@@ -138,21 +129,22 @@ impl Table {
         }
     }
 
-    /// Runs a closure on a call, if `attempt` is still its current attempt.
-    pub(crate) fn with<R>(&self, attempt: Attempt, update: impl FnOnce(&mut CallEntry) -> R) -> Option<R> {
-        let stepped = self.step(attempt.call, |entry| match entry.attempt == attempt.index {
-            true => Step::Keep(update(entry)),
-            false => Step::Ignore,
-        });
-        match stepped {
-            Stepped::Kept(result) => Some(result),
+    /// Applies an event that cannot end the call. `None` if the call has ended, or if the event returns that.
+    pub(crate) fn update<R>(&self, id: CallId, event: impl FnOnce(&mut Call) -> Option<R>) -> Option<R> {
+        match self.step(id, |call| Step::Keep(event(call))) {
+            Stepped::Kept(effect) => effect,
             Stepped::Nothing | Stepped::Taken(_) => None,
         }
     }
 
+    /// Like [`Self::update`], if `attempt` is still the call's current attempt.
+    pub(crate) fn with<R>(&self, attempt: Attempt, event: impl FnOnce(&mut Call) -> R) -> Option<R> {
+        self.update(attempt.call, |call| (call.attempt().id == attempt).then(|| event(call)))
+    }
+
     /// Removes a call if it satisfies the predicate.
-    pub(crate) fn take_if(&self, id: CallId, matches: impl FnOnce(&CallEntry) -> bool) -> Option<Box<CallEntry>> {
-        match self.step::<()>(id, |entry| if matches(entry) { Step::Take } else { Step::Ignore }) {
+    pub(crate) fn take_if(&self, id: CallId, matches: impl FnOnce(&Call) -> bool) -> Option<Box<Call>> {
+        match self.step::<()>(id, |entry| if matches(entry) { Step::End } else { Step::Ignore }) {
             Stepped::Taken(entry) => Some(entry),
             Stepped::Nothing | Stepped::Kept(()) => None,
         }
@@ -179,15 +171,12 @@ impl Table {
     }
 
     /// The current attempts of all calls that satisfy the predicate. Scans the whole table.
-    pub(crate) fn find(&self, matches: impl Fn(&CallEntry) -> bool) -> Vec<Attempt> {
+    pub(crate) fn find(&self, matches: impl Fn(&Call) -> bool) -> Vec<Attempt> {
         let mut found = Vec::new();
-        for (number, stripe) in self.stripes.iter().enumerate() {
+        for stripe in &self.stripes {
             let stripe = stripe.lock();
-            for (index, slot) in stripe.slots.iter().enumerate() {
-                if let Some(entry) = slot.entry.as_ref().filter(|entry| matches(entry)) {
-                    found.push(CallId::new(slot.generation, index as u32, number).attempt(entry.attempt));
-                }
-            }
+            let calls = stripe.slots.iter().filter_map(|slot| slot.entry.as_deref());
+            found.extend(calls.filter(|call| matches(call)).map(|call| call.attempt().id));
         }
         found
     }

@@ -325,7 +325,7 @@ async fn clients_cannot_send_what_only_nodes_may_send() {
     world.send_notice(caller, want).expect_err("is no node");
     world.try_send(caller, &data(1, DataFlags::AGAIN.with(DataFlags::CALLER), b"")).expect_err("was not asked");
     world.try_send(provider, &data(asked, DataFlags::AGAIN, b"")).expect_err("is no node");
-    assert_eq!(world.next(caller).await.reply().status, Status::Refused);
+    assert_eq!(world.next(caller).await.reply().status, Status::Unknown);
 }
 
 #[test]

@@ -179,7 +179,7 @@ fn a_caller_beyond_its_credit_is_disconnected() {
 }
 
 #[test]
-fn a_provider_beyond_its_credit_is_disconnected_and_the_call_refused() {
+fn a_provider_beyond_its_credit_is_disconnected_and_the_call_ends_as_unknown() {
     both(async |mut world, provider, caller| {
         for (number, granted) in [(1, false), (2, true)] {
             let call = world.asked(caller, Request { window: 10, ..request(number, "a") }, provider).await;
@@ -188,7 +188,7 @@ fn a_provider_beyond_its_credit_is_disconnected_and_the_call_refused() {
             let refused = world.try_send(provider, &frame).expect_err("is beyond");
             assert!(is_credit_refusal(&refused));
             let end = world.got(caller).await;
-            assert!(is_credit_refusal(&end[0].reply().refusal().expect("says why")));
+            assert_eq!((end[0].reply().status, end[0].reply().body), (Status::Unknown, refused.to_string().as_bytes()));
             assert!(matches!(world.next(provider).await.frame(), CallFrame::Cancel { .. }));
         }
         assert!(matches!(world.try_send(caller, &credit(9, true, 1)), Ok(())), "a call that there is not");
