@@ -5,6 +5,9 @@ use sinew_observe::api::Named;
 /// Characters of a node's id that are shown: its end, since all ids begin alike.
 const SHORT_ID: usize = 8;
 
+/// More names would not fit into a status line.
+const MAX_NAMES: usize = 10;
+
 /// The distinctive end of an id.
 pub(crate) fn short(id: &str) -> String {
     let start = id.char_indices().rev().nth(SHORT_ID - 1).map_or(0, |(at, _)| at);
@@ -15,6 +18,17 @@ pub(crate) fn short(id: &str) -> String {
 pub(crate) fn node_name(node: &Named) -> String {
     let name = node.name.as_deref().filter(|name| !name.is_empty());
     name.map_or_else(|| short(node.node.as_deref().unwrap_or("?")), clean)
+}
+
+/// The sorted names of some nodes, or of the first few. `None` if there is no node.
+pub(crate) fn node_names<'a>(nodes: impl Iterator<Item = &'a Named>) -> Option<String> {
+    let mut names: Vec<_> = nodes.map(node_name).collect();
+    names.sort();
+    names.dedup();
+
+    let rest = names.split_off(names.len().min(MAX_NAMES));
+    let more = if rest.is_empty() { String::new() } else { format!(" and {} more", rest.len()) };
+    (!names.is_empty()).then(|| format!("{}{more}", names.join(", ")))
 }
 
 /// A table's cell: `-` for what is unknown or empty.

@@ -154,7 +154,7 @@ fn peers(handles: &Handles) -> Vec<api::Peer> {
 
 fn missing(member: &MissingMember) -> api::Missing {
     let name = Some(member.name.clone()).filter(|name| !name.is_empty());
-    api::Missing { id: Named::new(member.node, name), counts: member.counts }
+    api::Missing { id: Named::new(member.node, name), counts: member.counts, too_old: member.is_too_old }
 }
 
 /// The transport of the link to a node. Links open on demand; without one, this describes the overlay connection.

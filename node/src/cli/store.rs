@@ -52,7 +52,7 @@ pub(crate) enum StoreCommand {
         #[arg(value_parser = clap::value_parser!(u8).range(1..))]
         replicas: u8,
     },
-    /// Switch the log to the newest format once all replicas run this release. Up to format 9, it switches by itself
+    /// Switch the log to the newest format once all replicas know it. Up to format 9, it switches by itself
     Upgrade,
     /// Confirm that the clock is right after the store was off for long; what is too old then expires
     ConfirmTime,

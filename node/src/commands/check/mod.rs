@@ -119,6 +119,7 @@ pub(super) async fn look(check: &Check, admin: &Admin, limit: Duration) -> anyho
         drops(check, (&before, &after), seconds),
     ];
     findings.extend(isolated(facts, &members));
+    findings.extend(node.mesh.as_ref().and_then(members::too_old));
     findings.extend(node.mesh.as_ref().and_then(members::missing));
     findings.extend(facts.store().and_then(store::state));
     findings.extend(facts.store().and_then(store::retired));

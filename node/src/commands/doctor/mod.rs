@@ -121,6 +121,7 @@ async fn examine(doctor: &Doctor, config: &Settings, common: &Common) -> Vec<Lin
         ));
         lines.extend(join_all(node.peers.iter().take(MAX_PEERS).map(|row| peer::line_of(row, own, limit))).await);
         lines.extend(realm::nat(own));
+        lines.extend(realm::releases(own));
     }
     lines.extend(realm::discovery(config, node.as_ref().map(|node| &node.mesh)));
     lines.push(host::udp_buffers(LinkConfig::default().socket_buffer));

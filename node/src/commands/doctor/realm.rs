@@ -2,8 +2,10 @@
 
 use sinew_node::{Mesh, Settings};
 use sinew_observe::api::{self, Bootstrap, Facts};
+use sinew_wire::TooOld;
 
 use super::report::Line;
+use crate::human::node_names;
 
 /// Whether other nodes can dial this one; `None` without a mesh.
 pub(super) fn nat(mesh: &api::Mesh) -> Option<Line> {
@@ -28,6 +30,16 @@ pub(super) fn nat(mesh: &api::Mesh) -> Option<Line> {
         ("private", _) => Line::unknown("nat", "private: the node does not say how others reach it"),
         _ => Line::unknown("nat", "no other node has tried to dial this one yet"),
     })
+}
+
+/// Names the nodes that are refused for their release; `None` if there is none.
+pub(super) fn releases(mesh: &api::Mesh) -> Option<Line> {
+    let names = node_names(mesh.too_old())?;
+    Some(Line::failed(
+        "releases",
+        format!("these nodes are running, but are refused: {names}"),
+        format!("each is {TooOld}"),
+    ))
 }
 
 /// Which discovery methods are configured, and whether they found nodes.

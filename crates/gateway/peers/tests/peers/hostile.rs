@@ -198,6 +198,7 @@ async fn a_node_whose_record_is_too_old_is_no_member_and_counts_as_missing_until
     let old = Setup::new(&node.realm).knows(&[&node]).with(|setup| setup.features = TOO_OLD).start().await;
 
     eventually("it is missing", || node.mesh.missing().iter().any(|missing| missing.node == old.peer())).await;
+    assert!(node.mesh.missing().iter().all(|missing| missing.is_too_old));
     assert_eq!(node.discovery.unseen("any.name"), [old.peer()]);
     assert_eq!((node.mesh.peer_count(), node.mesh.is_cut_off()), (0, false));
 

@@ -28,6 +28,8 @@ pub struct MissingMember {
     pub name: String,
     /// Whether it counts towards half of the realm.
     pub counts: bool,
+    /// Whether it is running, and is refused as [too old](sinew_wire::TooOld).
+    pub is_too_old: bool,
 }
 
 impl Knowledge {
@@ -158,7 +160,12 @@ impl Knowledge {
     /// The members that have not said goodbye, and that a result may still name or wait for.
     pub fn missing(&self) -> impl Iterator<Item = MissingMember> {
         let lost = self.lost.iter().filter(|(_, loss)| loss.source != Source::Goodbye);
-        lost.map(|(node, loss)| MissingMember { node: *node, name: loss.traits.name.clone(), counts: loss.counts })
+        lost.map(|(node, loss)| MissingMember {
+            node: *node,
+            name: loss.traits.name.clone(),
+            counts: loss.counts,
+            is_too_old: loss.source == Source::Refusal,
+        })
     }
 
     /// The records of the members that have failed in this run, with the time of each failure, sorted by id.

@@ -86,12 +86,20 @@ pub struct Mesh {
     pub counters: BTreeMap<String, u64>,
 }
 
+impl Mesh {
+    /// The missing nodes that are running, and are refused for their release.
+    pub fn too_old(&self) -> impl Iterator<Item = &Named> {
+        self.missing.iter().filter(|member| member.too_old).map(|member| &member.id)
+    }
+}
+
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Missing {
     #[serde(flatten)]
     pub id: Named,
     pub counts: bool,
+    pub too_old: bool,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]

@@ -255,6 +255,7 @@ impl Task {
             let batch = self.timekeeper.add_reading(&self.core, batch);
             self.core.propose(batch);
         }
+        info!(format = SERVED_FORMAT, "switching the log to a newer format, which cannot be undone");
         self.core.change_members(&Members { format: SERVED_FORMAT, ..members });
     }
 
