@@ -30,7 +30,7 @@ fn the_bytes_of_messages_stay_as_they_are() {
         Hello { features: 0, process: 1, resume: Some((2, 300)), send: vec!["a".to_owned()], receive: Vec::new() };
     assert_eq!(encode(&hello, &[])[..], [0, 1, 1, 2, 172, 2, 1, 1, b'a', 0]);
     assert_eq!(encode(&Message::Finish, b"!")[..], [16, b'!']);
-    assert_eq!(FEATURES, 0b111_0111);
+    assert_eq!(FEATURES, 0b1110_0000);
 
     assert_eq!(encode(&Ask::Held(None), &[])[..], [3, 0]);
     assert_eq!(encode(&Ask::Follow(Follow::default(), FollowOptions::default()), &[])[0], 6);
