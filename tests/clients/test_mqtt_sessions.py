@@ -1,6 +1,5 @@
 """Wills, takeovers, persistent sessions and the drain."""
 
-import itertools
 import time
 
 import paho.mqtt.client as paho
@@ -60,18 +59,13 @@ def test_a_message_does_not_overtake_the_subscription_for_its_answer(mesh, mqtt,
     asker, responder = mqtt(mesh[0], V3), mqtt(mesh[1], V3)
     responder.subscribe(name)
     mesh[1].settle()
-    numbers = itertools.count()
 
-    def ask():
-        """Returns the topic for the answer, unless the node may have reached its longest wait of 250 ms."""
-        topic, start = f"{name}/{next(numbers)}", time.monotonic()
+    for number in range(5):
+        topic = f"{name}/{number}"
         asker.subscribe(topic)
         asker.publish(name, topic, qos=0)
         assert responder.payloads(1) == [topic]
-        return time.monotonic() - start < 0.25 and topic
-
-    for _ in range(5):
-        responder.publish(wait_until(ask, "a question arrives in time"), "answer", qos=0)
+        responder.publish(topic, "answer", qos=0)
         assert asker.payloads(1) == ["answer"]
 
 

@@ -4,6 +4,7 @@ pub(crate) mod calls;
 pub(crate) mod complete;
 pub(crate) mod idle;
 pub(crate) mod messages;
+pub(crate) mod order;
 pub(crate) mod paths;
 pub(crate) mod presence;
 pub(crate) mod recovery;
@@ -35,6 +36,8 @@ pub(crate) enum Rule {
     Confirmed,
     Accounted,
     Order,
+    ClientOrder,
+    OwnSubscriptions,
     TimeToLive,
     Executed,
     OnceEach,

@@ -7,6 +7,7 @@ mod homes;
 mod idle;
 mod large;
 mod machine;
+mod order;
 mod paths;
 mod seeds;
 mod slow_neighbour;

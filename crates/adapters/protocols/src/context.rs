@@ -15,16 +15,13 @@ use sinew_replica::serve::Streams;
 use sinew_services::calls::Calls;
 use sinew_services::find::Discovery;
 use sinew_wire::{Limit, Refusal};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use tokio::time::timeout;
 use tokio::time::timeout_at;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::intake::Intake;
-
-/// Sessions that may ask the mesh to settle at once, so that a wave of reconnects does not flood it.
-const MAX_SETTLES: usize = 32;
 
 /// How long the answer to a subscription waits for the other nodes to learn of it.
 const SETTLE_TIME: Duration = Duration::from_secs(2);
@@ -54,7 +51,6 @@ pub(crate) struct Context {
     outage: Option<watch::Receiver<Option<Outage>>>,
     pub(crate) store_timeout: Duration,
     pub(crate) store_timeouts: Counter,
-    pub(crate) settles: Semaphore,
     /// The connections that are past their first handshake timeout. It has a quarter of a listener's places, so that
     /// idle sockets leave the rest to others.
     slow: Arc<HandshakeLimiter>,
@@ -93,7 +89,6 @@ impl Context {
             discovery: services.discovery,
             refused_messages: Counter::default(),
             metrics: gateway.metrics().clone(),
-            settles: Semaphore::new(MAX_SETTLES),
             slow: HandshakeLimiter::new(gateway.config().max_pending_handshakes / 4),
             started: Instant::now(),
             tasks: gateway.tasks(),
@@ -106,10 +101,8 @@ impl Context {
     /// Returns whether all nodes that are up have learned of this node's subscriptions and intervals in time.
     pub(crate) async fn settle(&self) -> bool {
         let Some(mesh) = self.gateway.services().mesh.filter(|mesh| mesh.peer_count() > 0) else { return true };
-        let confirmed = async {
-            let _turn = self.settles.acquire().await;
-            mesh.settle(SETTLE_TIME).await.missing == 0 && self.pubsub.settle_intervals(SETTLE_TIME).await == 0
-        };
+        let confirmed =
+            async { mesh.settle_in_turn(SETTLE_TIME).await && self.pubsub.settle_intervals(SETTLE_TIME).await == 0 };
         timeout(SETTLE_TIME, confirmed).await.unwrap_or(false)
     }
 

@@ -31,6 +31,7 @@ mod mesh;
 mod node;
 pub mod pool;
 mod realm;
+mod settling;
 mod web;
 
 pub use accept::arrival::WebClient;
@@ -51,6 +52,7 @@ pub use node::channel::ChannelError;
 pub use realm::config::{LocalSockets, MeshConfig};
 pub use realm::driver::ClientAddresses;
 pub use realm::info::{Blocked, LinkInfo, LostPeer, PeerInfo, PoolInfo, Settled, Tagged};
+pub use settling::{Released, Settling};
 pub use sinew_membership::knowledge::{KeyStorage, Knowledge, Memory, MissingMember, Standing, Traits};
 pub use sinew_membership::{NodeInfo, Signer, Tag};
 pub use sinew_overlay::Path;

@@ -2,6 +2,7 @@ pub(crate) mod closing;
 mod missing;
 mod neighbours;
 pub(crate) mod places;
+mod settle;
 
 use std::fmt;
 use std::sync::Arc;

@@ -39,8 +39,8 @@ const KEPT: usize = 8;
 const MAX_STARTED: usize = SLOTS / Priority::ALL.len();
 const MAX_STARTED_BYTES: usize = 8 << 20;
 
-/// A class and the instance of a publisher. Two that have the same instance share a lane, which does no harm.
-type LaneId = (Priority, u64);
+/// A class and a client's [number](crate::Run::lane). Two that have the same number share a lane, which does no harm.
+type LaneId = (Priority, u32);
 
 /// The value of the header `key`. Policy `latest` keeps one message for each, per topic.
 type Key = Box<[u8]>;
@@ -423,11 +423,11 @@ impl FairQueue {
 }
 
 fn lane_of(item: &Forwarded) -> LaneId {
-    (item.slice.run().priority, item.slice.run().origin.instance)
+    (item.slice.run().priority, item.slice.run().lane)
 }
 
 fn lanes_of_publisher(item: &Forwarded) -> impl Iterator<Item = LaneId> + use<> {
-    Priority::ALL.map(|priority| (priority, item.slice.run().origin.instance)).into_iter()
+    Priority::ALL.map(|priority| (priority, item.slice.run().lane)).into_iter()
 }
 
 /// How many messages of a run fit into `bytes`.

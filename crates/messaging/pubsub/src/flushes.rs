@@ -4,7 +4,7 @@
 //! pong follows a [`Control::Storing`], and a [`Control::Stored`] comes later.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -45,7 +45,8 @@ struct Span {
 #[derive(Debug)]
 pub(crate) struct Unflushed {
     flushes: Arc<Flushes>,
-    span: u64,
+    /// Not set while it only reports refusals.
+    span: OnceLock<u64>,
 }
 
 impl Flushes {
@@ -54,6 +55,15 @@ impl Flushes {
     }
 
     pub(crate) fn begin(self: &Arc<Self>) -> Unflushed {
+        Unflushed { flushes: Arc::clone(self), span: self.enter_span().into() }
+    }
+
+    /// Like [`Self::begin`], but no flush waits before [`Unflushed::delay_flushes`].
+    pub(crate) fn begin_unawaited(self: &Arc<Self>) -> Unflushed {
+        Unflushed { flushes: Arc::clone(self), span: OnceLock::new() }
+    }
+
+    fn enter_span(&self) -> u64 {
         let mut state = self.state.lock();
         if state.spans.len() < MAX_PINGS && state.spans.back().is_none_or(|last| last.nonce.is_some()) {
             state.spans.push_back(Span::default());
@@ -61,7 +71,7 @@ impl Flushes {
 
         let last = state.spans.len() - 1;
         state.spans[last].open += 1;
-        Unflushed { flushes: Arc::clone(self), span: state.first + last as u64 }
+        state.first + last as u64
     }
 
     /// Call it just before the pong.
@@ -83,6 +93,10 @@ impl Flushes {
 }
 
 impl Unflushed {
+    pub(crate) fn delay_flushes(&self) {
+        self.span.get_or_init(|| self.flushes.enter_span());
+    }
+
     pub(crate) fn refuse(&self, topic: &str, refusal: RefusedRun) {
         self.flushes.refuse(topic, refusal);
     }
@@ -90,8 +104,9 @@ impl Unflushed {
 
 impl Drop for Unflushed {
     fn drop(&mut self) {
+        let Some(span) = self.span.get() else { return };
         let mut state = self.flushes.state.lock();
-        let index = (self.span - state.first) as usize;
+        let index = (span - state.first) as usize;
         state.spans[index].open -= 1;
 
         while let Some(&Span { nonce, open: 0, .. }) = state.spans.front() {

@@ -213,6 +213,12 @@ impl PubSub {
         self.0.find(topic).route.remotes.iter().map(|to| to.remote.node()).collect()
     }
 
+    /// The other nodes that get some of a run's messages. A node may be named more than once.
+    pub fn recipients(&self, run: &crate::run::Run) -> Vec<sinew_wire::PeerId> {
+        let topics = run.names().filter_map(|name| Topic::parse(name).ok());
+        topics.flat_map(|topic| self.interested_nodes(&topic)).collect()
+    }
+
     /// Topics that clients have recently published on, with their subscription counts.
     pub fn topics(&self) -> Vec<TopicInfo> {
         let mut topics = Vec::new();

@@ -3,6 +3,7 @@
 mod access;
 mod admit;
 mod dispatch;
+mod fences;
 mod lag;
 mod losses;
 mod mixed;
@@ -14,8 +15,8 @@ mod store;
 mod waiting;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -29,7 +30,8 @@ use crate::client::ClientState;
 use crate::config::RunLimits;
 use crate::confirm::Ack;
 use crate::delivery::Delivery;
-use crate::flushes::Flushes;
+use crate::fence::{Fence, Post, Spans};
+use crate::flushes::{Flushes, Unflushed};
 use crate::hub::{Hub, PubSub};
 use crate::node::Remote;
 use crate::route::{Audience, Part, Route};
@@ -81,6 +83,8 @@ pub struct Publisher {
     shows_reports: bool,
     /// Only for an SDK client that understands them.
     flushes: Option<Arc<Flushes>>,
+    /// Shared by its messages that wait until the node knows whether they have a stream, and that no flush waits for yet.
+    guesses: Weak<Unflushed>,
     /// The topic of its last retained value, if the next flush has to wait until that is written.
     last_unwritten: Option<Topic>,
     /// The only subscribers that it reaches, if it publishes for another realm.
@@ -115,6 +119,9 @@ pub struct Publisher {
     mark: Option<u32>,
     /// The pings that wait for parked runs, each with the number of runs that were parked before it.
     late_pongs: VecDeque<(u64, u64)>,
+    /// The same for the posts of fences.
+    late_posts: VecDeque<(u64, Post)>,
+    spans: Spans,
     /// The generation of the permit with which the parked runs were last checked.
     parked_generation: u64,
 }
@@ -127,6 +134,9 @@ enum Waiting {
     /// Entry bytes of dropped runs. Their credit must return in order.
     Credit(u64),
     Barrier(u64),
+    Post(Post),
+    /// The later runs wait for runs of another publisher.
+    Behind(Fence),
 }
 
 /// A submitted run that has not been routed yet.
@@ -177,6 +187,7 @@ impl Publisher {
             sender,
             is_node_itself: false,
             shows_reports: false,
+            guesses: Weak::new(),
             last_unwritten: None,
             part: None,
             allowed: LastVerdict::default(),
@@ -196,6 +207,8 @@ impl Publisher {
             account: None,
             mark: None,
             late_pongs: VecDeque::new(),
+            late_posts: VecDeque::new(),
+            spans: Spans::default(),
             parked_generation: 0,
         }
     }

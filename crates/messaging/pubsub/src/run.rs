@@ -92,6 +92,8 @@ pub struct Run {
     pub hops: u8,
     /// The class of its priority, which only the publisher's node knows.
     pub priority: Priority,
+    /// Runs with one number keep their order in the queue for another node. Each client has a number of its own.
+    pub lane: u32,
     /// If its last message is a persistent retained value, the time of that value's stamp. Otherwise 0.
     pub stamp: AtomicU64,
     /// Collects the result, if the publisher asked for one.
@@ -131,6 +133,7 @@ impl Run {
             is_stored: false,
             hops: 0,
             priority: Priority::Normal,
+            lane: origin.instance as u32,
             stamp: 0.into(),
             ack: None,
             memory: None,

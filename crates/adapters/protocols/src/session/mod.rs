@@ -298,7 +298,10 @@ impl ClientSession {
             () = self.unblocked.notified(), if self.runs.publisher.is_blocked() => {
                 self.runs.publisher.advance(Instant::now());
             }
-            held = self.runs.settling.next(), if self.runs.settling.is_holding() => self.runs.submit(held, Instant::now()),
+            released = self.runs.new.next(&self.context), if self.runs.new.settling.is_holding() => {
+                released.gaps.into_iter().for_each(|number| self.subscriptions.report_gap(number));
+                self.runs.submit(released.items, Instant::now());
+            }
             mut finished = self.requests.finished(), if self.requests.open_calls() > 0 => {
                 let now = Instant::now();
                 while let Some(call) = finished {
@@ -492,7 +495,7 @@ impl Session for ClientSession {
     fn subscribe(&mut self, subscribe: Subscribe<'_>, now: Instant) -> Result<(), Refusal> {
         self.runs.flush_before(|| subscribe.pattern.parse().ok(), now);
         if self.settles {
-            self.runs.settling.note_subscription(&subscribe, self.permit().is_enforced(), now);
+            self.runs.new.note_subscription(&subscribe, self.permit().is_enforced(), now);
         }
         // While flushing, report success without subscribing: the client would not repeat a refused subscription on its
         // next node.
@@ -548,13 +551,13 @@ impl Session for ClientSession {
     }
 
     fn expect_one(&mut self, number: u32) {
-        self.runs.settling.note_one_shot(number, || self.subscriptions.pattern(number));
+        self.runs.new.note_one_shot(number, || self.subscriptions.pattern(number));
     }
 
     fn unsubscribe(&mut self, number: u32, now: Instant) {
         self.runs.flush_before(|| self.subscriptions.pattern(number), now);
         self.subscriptions.unsubscribe(number);
-        self.runs.settling.note_end(number);
+        self.runs.new.note_end(number);
         self.jetstream.iter_mut().for_each(|jetstream| jetstream.unsubscribed(number));
     }
 

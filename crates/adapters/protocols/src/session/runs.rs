@@ -12,7 +12,7 @@ use sinew_wire::entry::{Entry, Summary};
 use sinew_wire::{Limit, MAX_RUN_BYTES, Refusal};
 
 use super::pace::Pace;
-use super::settle::{Held, Settling};
+use super::settle::{Held, NewSubscriptions};
 use crate::context::Context;
 
 /// The deadline of a delivery report. It is longer than a full queue can block the publisher.
@@ -45,7 +45,7 @@ pub(super) struct Runs {
     /// Runs that wait for their result. `None` until the client has asked for one.
     open_reports: Option<usize>,
     pub(super) pace: Pace,
-    pub(super) settling: Settling,
+    pub(super) new: NewSubscriptions,
 }
 
 impl Runs {
@@ -62,7 +62,7 @@ impl Runs {
             unprocessed: 0,
             open_reports: None,
             pace: Pace::default(),
-            settling: Settling::default(),
+            new: NewSubscriptions::default(),
         }
     }
 
@@ -147,9 +147,8 @@ impl Runs {
     /// Notes that a message may tell others of the client's new subscriptions.
     #[inline]
     pub(super) fn note_message(&mut self, message: &Publish<'_>) {
-        let is_routed =
-            message.reply.is_some_and(|reply| self.settling.awaits_reply(reply)) && self.routes_reply(message);
-        self.settling.note_message(message.reply, is_routed);
+        let is_routed = message.reply.is_some_and(|reply| self.new.awaits_reply(reply)) && self.routes_reply(message);
+        self.new.note_message(message.reply, is_routed);
     }
 
     /// Whether all who get a request will find this node's name in its reply address.
@@ -225,24 +224,31 @@ impl Runs {
         let wants = report.then_some(Wants::Queued);
         let mut submission = Submission { run, wants, deadline: REPORT_DEADLINE, retain, require_subscribers: false };
         adjust(&mut submission);
-        if self.settling.must_wait(&self.context, now) {
-            return self.settling.hold(Held::Run(submission));
+        if self.new.must_wait(&self.context) {
+            let deadline = submission.wants.map(|_| submission.deadline);
+            return self.new.settling.hold(Held::Run(submission), deadline, now);
         }
+        self.submit_run(submission, now);
+    }
+
+    #[inline]
+    fn submit_run(&mut self, submission: Submission, now: Instant) {
+        let bytes = submission.run.entries.len();
         self.publisher.submit(submission, now);
         self.pace.published(bytes, now, || self.publisher.fullest_queue(now));
     }
 
     /// Submits the open run, and all runs that wait for the mesh to settle.
     pub(super) fn flush_all(&mut self, now: Instant) {
-        let held = self.settling.take_all();
-        self.submit(held, now);
         self.flush(now);
+        let held = self.new.settling.take_all();
+        self.submit(held, now);
     }
 
     /// Flushes before a subscription starts or ends, which must not change who gets the client's earlier messages.
     pub(super) fn flush_before(&mut self, pattern: impl FnOnce() -> Option<Pattern>, now: Instant) {
         self.flush(now);
-        if self.settling.is_holding() && pattern().is_some_and(|pattern| self.settling.holds_match(&pattern)) {
+        if self.new.settling.is_holding() && pattern().is_some_and(|pattern| self.new.holds_match(&pattern)) {
             self.flush_all(now);
         }
     }
@@ -250,7 +256,7 @@ impl Runs {
     pub(super) fn submit(&mut self, held: Vec<Held>, now: Instant) {
         for one in held {
             match one {
-                Held::Run(submission) => self.publisher.submit(submission, now),
+                Held::Run(submission) => self.submit_run(submission, now),
                 Held::Barrier(token) => self.publisher.barrier(token),
             }
         }
@@ -259,9 +265,9 @@ impl Runs {
     /// Queues a barrier behind the client's messages, once the mesh knows its subscriptions.
     pub(super) fn barrier(&mut self, token: u64, now: Instant) {
         self.flush(now);
-        self.settling.note_message(None, false);
-        match self.settling.must_wait(&self.context, now) {
-            true => self.settling.hold(Held::Barrier(token)),
+        self.new.note_message(None, false);
+        match self.new.must_wait(&self.context) {
+            true => self.new.settling.hold(Held::Barrier(token), None, now),
             false => self.publisher.barrier(token),
         }
     }
@@ -292,8 +298,8 @@ impl Runs {
     pub(super) fn input_room(&mut self) -> usize {
         let limits = &self.context.limits;
         self.unprocessed = self.unprocessed.saturating_sub(self.publisher.take_processed());
-        let is_blocked =
-            self.unprocessed >= limits.publish_window || self.publisher.backlog() + self.settling.held() >= MAX_BACKLOG;
+        let is_blocked = self.unprocessed >= limits.publish_window
+            || self.publisher.backlog() + self.new.settling.len() >= MAX_BACKLOG;
         if is_blocked || self.pace.paused_until.is_some() {
             return 0;
         }
@@ -303,7 +309,7 @@ impl Runs {
 
     /// Whether all messages have been routed.
     pub(super) fn is_empty(&self) -> bool {
-        self.open.is_none() && !self.settling.is_holding() && !self.publisher.is_blocked()
+        self.open.is_none() && !self.new.settling.is_holding() && !self.publisher.is_blocked()
     }
 
     pub(super) fn awaits_reports(&self) -> bool {

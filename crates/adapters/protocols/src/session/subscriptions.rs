@@ -122,6 +122,11 @@ impl Subscriptions {
         self.active.lock().get(&number).map(|subscription| subscription.pattern().clone())
     }
 
+    pub(super) fn report_gap(&self, number: u32) {
+        let subscription = self.active.lock().get(&number).cloned();
+        subscription.iter().for_each(Subscription::missed_some);
+    }
+
     /// Ends one at the client's request, which may have started another in its place.
     pub(super) fn unsubscribe(&mut self, number: u32) {
         let active = self.active.lock();

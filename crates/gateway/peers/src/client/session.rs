@@ -20,6 +20,7 @@ use sinew_services::find::{Owner, Parting};
 use sinew_wire::{Control, Features, FrameLimits, Limit, Refusal, Welcome};
 use tracing::{debug, info};
 
+use self::held::HeldFrames;
 use crate::client::context::Context;
 use crate::client::liveness::DEAD_AFTER;
 use crate::client::monitor::{Findings, Registration};
@@ -48,6 +49,7 @@ struct Session {
     clock: LinkClock,
     subscriptions: Subscriptions,
     requests: Requests,
+    held: HeldFrames,
     endpoint: CallEndpoint,
     /// Started by the first stream frame.
     streams: Option<Box<StreamSession>>,
@@ -86,6 +88,9 @@ pub(crate) async fn run(greeting: Box<Greeting>, welcome: Welcome, slot: ClientS
         // A program that publishes and exits makes a write fail, while its last messages are still unread.
         end = connection.read_to_end(&mut session, SHORT_CLOSE_TIMEOUT).await.unwrap_or(end);
     }
+    // The client's subscriptions end, so nothing has to wait for them.
+    let _ends_anyway = session.release_all();
+
     let (close, reason) = match &end {
         End::Goodbye(Refusal::Idle(_)) => {
             (CloseReason::Client, "the client timed out waiting for this node".to_owned())
@@ -148,6 +153,7 @@ impl Session {
             },
             requests: Requests::new(context, &outgoing, owner, client.permit(), features),
             endpoint: context.calls.client(owner, client.permit().clone(), features, Arc::clone(&calls)),
+            held: HeldFrames::default(),
             streams: None,
             renewal: Renewal::start(context, client, &outgoing, features),
             provider: ProviderCheck::new(Arc::clone(&trigger), Arc::clone(&calls), config.provider_silence),
@@ -178,22 +184,25 @@ impl Session {
         loop {
             let offer_due = self.requests.deadline();
             let deadline = self.publisher.deadline().into_iter().chain(self.goodbye_due).chain(offer_due).min();
+            let is_holding = self.held.settling.is_holding();
+            let may_read = !is_holding || !self.held.is_full();
             tokio::select! {
                 biased;
-                // These two branches come first, because a busy client's connection is always readable.
+                // These branches come first, because a busy client's connection is always readable.
                 () = self.monitor.changed() => self.check_monitor()?,
+                released = self.held.next(&self.context), if is_holding => self.release(released)?,
                 () = unblocked.notified(), if self.publisher.is_waiting() => {
                     self.publisher.advance(clock::now());
                     // This branch may be ready after every yield, and must not keep frames from being read.
-                    if let Some(readable) = connection.readable().now_or_never() {
+                    if may_read && let Some(readable) = connection.readable().now_or_never() {
                         self.read(readable, connection, deadline)?;
                     }
                     if self.publisher.is_blocked() {
                         connection.end_slice();
                     }
                 }
-                readable = connection.readable() => self.read(readable, connection, deadline)?,
-                () = self.provider.due() => self.check_provider()?,
+                readable = connection.readable(), if may_read => self.read(readable, connection, deadline)?,
+                () = self.provider.due(), if may_read => self.check_provider()?,
                 Some(()) = OptionFuture::from(self.last_publishes.as_mut()), if self.draining => {
                     self.last_publishes = None;
                     self.goodbye_due = self.goodbye_due.map(|_| clock::now());
@@ -395,6 +404,7 @@ impl Session {
     }
 }
 
+mod held;
 mod router;
 #[cfg(test)]
 mod tests;

@@ -39,6 +39,9 @@ use crate::realm::members::Members;
 
 type ChannelHandler = Arc<dyn Fn(Channel) + Send + Sync>;
 
+/// Sessions that may ask the mesh to settle at once.
+const SETTLE_TURNS: usize = 32;
+
 /// The handlers of incoming channels, by name.
 #[derive(Default)]
 pub(crate) struct ChannelHandlers(pub(crate) RwLock<HashMap<&'static str, ChannelHandler>>);
@@ -94,6 +97,8 @@ pub(crate) struct Context {
     pub(crate) driver_pulse: Pulse,
     /// Heartbeat of the pool task.
     pub(crate) pool_pulse: Pulse,
+    /// See [`crate::Mesh::settle_in_turn`].
+    pub(crate) settle_turns: Semaphore,
 }
 
 impl Context {
@@ -142,6 +147,7 @@ impl Context {
             tasks: TaskTracker::new(),
             stop: CancellationToken::new(),
             driver_pulse: Pulse::new(),
+            settle_turns: Semaphore::new(SETTLE_TURNS),
             pool_pulse: Pulse::new(),
             config,
         }

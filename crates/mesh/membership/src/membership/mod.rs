@@ -376,7 +376,13 @@ impl Membership {
     /// Like [`Self::settle`], but reports after `limit` at the latest.
     pub fn settle_within(&mut self, token: u64, limit: Duration, now: Instant) {
         self.hurry(now);
-        self.open_settle(token, limit, now);
+        self.open_settle(token, None, limit, now);
+        self.finish(now);
+    }
+
+    /// Like [`Self::settle_within`], but waits for and counts only those of `members` that are up.
+    pub fn settle_among(&mut self, token: u64, members: Vec<PeerId>, limit: Duration, now: Instant) {
+        self.open_settle(token, Some(members), limit, now);
         self.finish(now);
     }
 

@@ -84,6 +84,8 @@ pub(super) struct Settle {
     pub(super) token: u64,
     pub(super) version: u64,
     pub(super) deadline: Instant,
+    /// The only members that it waits for.
+    pub(super) among: Option<Vec<PeerId>>,
 }
 
 /// A connected node that is not a member yet.

@@ -11,17 +11,17 @@ use crate::Event;
 use crate::wire::{Blob, Request, Response};
 
 impl Membership {
-    pub(super) fn open_settle(&mut self, token: u64, limit: Duration, now: Instant) {
+    pub(super) fn open_settle(&mut self, token: u64, among: Option<Vec<PeerId>>, limit: Duration, now: Instant) {
         let version = self.own.published.version();
         if self.own.left || self.settles.len() >= self.config.max_settles {
-            let (nodes, missing) = self.settle_counts(version);
+            let (nodes, missing) = self.settle_counts(version, among.as_deref());
             let missing = if self.own.left { nodes } else { missing.max(1) };
             self.event(Event::Settled { token, nodes, missing });
             return;
         }
         let timeout = self.config.settle_timeout;
         let longest = self.table.iter_up().map(|member| self.detector.patience(timeout, &member.record.peer())).max();
-        self.settles.push(Settle { token, version, deadline: now + longest.unwrap_or(timeout).min(limit) });
+        self.settles.push(Settle { token, version, among, deadline: now + longest.unwrap_or(timeout).min(limit) });
         if self.own.is_dirty() {
             self.flush(now);
         }
@@ -29,9 +29,14 @@ impl Membership {
     }
 
     /// The number of live members, and how many of them have not confirmed `version`.
-    fn settle_counts(&self, version: u64) -> (u32, u32) {
-        let missing = self.table.iter_up().filter(|member| member.confirmed < Some(version)).count();
+    fn settle_counts(&self, version: u64, among: Option<&[PeerId]>) -> (u32, u32) {
         let count = |number| u32::try_from(number).unwrap_or(u32::MAX);
+        if let Some(among) = among {
+            let up = || among.iter().filter_map(|peer| self.table.get(peer)).filter(|member| member.is_up());
+            return (count(up().count()), count(up().filter(|member| member.confirmed < Some(version)).count()));
+        }
+
+        let missing = self.table.iter_up().filter(|member| member.confirmed < Some(version)).count();
         (count(self.table.up_len()), count(missing))
     }
 
@@ -93,12 +98,16 @@ impl Membership {
         let least = self.table.iter_up().map(|member| member.confirmed).min().unwrap_or(Some(u64::MAX));
         let mut settles = std::mem::take(&mut self.settles);
         settles.retain(|settle| {
-            let known = Some(settle.version) <= least && !joining;
+            let among = settle.among.as_deref();
+            let known = match among {
+                Some(_) => self.settle_counts(settle.version, among).1 == 0,
+                None => Some(settle.version) <= least && !joining,
+            };
             let done = known || settle.deadline <= now;
             if done {
                 // A node that was introduced and has not answered is missing too.
-                let (nodes, missing) = self.settle_counts(settle.version);
-                let introduced = u32::from(joining);
+                let (nodes, missing) = self.settle_counts(settle.version, among);
+                let introduced = u32::from(joining && among.is_none());
                 self.event(Event::Settled {
                     token: settle.token,
                     nodes: nodes + introduced,
@@ -113,7 +122,7 @@ impl Membership {
     /// Completes all settles, because this node is leaving.
     pub(super) fn end_settles(&mut self) {
         for settle in std::mem::take(&mut self.settles) {
-            let (nodes, missing) = self.settle_counts(settle.version);
+            let (nodes, missing) = self.settle_counts(settle.version, settle.among.as_deref());
             self.event(Event::Settled { token: settle.token, nodes, missing });
         }
     }

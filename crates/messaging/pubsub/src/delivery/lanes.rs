@@ -41,7 +41,7 @@ pub(super) enum Key {
 
 #[derive(Debug)]
 pub(super) struct Lane {
-    pattern: Pattern,
+    pub(super) pattern: Pattern,
     /// The number of the run that has opened it.
     opened: u64,
     parts: VecDeque<(Blocked, Arc<ParkedRun>)>,

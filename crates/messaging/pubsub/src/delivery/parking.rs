@@ -27,6 +27,11 @@ impl Delivery {
         !self.lanes.by_key.is_empty()
     }
 
+    /// Whether parts are parked for a subscriber of this topic.
+    pub(crate) fn has_parked_on(&self, topic: &str) -> bool {
+        self.lanes.by_key.values().any(|lane| lane.pattern.matches(topic))
+    }
+
     /// Whether parts are parked, or another node's hold is passed on.
     pub(crate) fn has_lanes(&self) -> bool {
         self.has_parked() || !self.lanes.holders.is_empty()

@@ -44,6 +44,6 @@ impl TopicOrder {
     }
 
     fn hash(&self, run: &Run, topic: &str) -> u64 {
-        self.hasher.hash_one((run.origin.instance, topic))
+        self.hasher.hash_one((run.lane, topic))
     }
 }

@@ -32,6 +32,7 @@ impl Publisher {
     #[cold]
     pub(super) fn park(&mut self, now: Instant) {
         let has_changed = self.delivery.park(&self.origin, now);
+        self.pass_late_posts();
         let Sender::Client(client) = &self.sender else { return };
 
         if has_changed {

@@ -81,7 +81,7 @@ impl Publisher {
             return;
         }
 
-        let account = self.account();
+        let (account, span) = (self.account(), self.spans.current());
         let intake = &self.hub.intake;
 
         // The store takes one topic at a time. A run with a result has only one.
@@ -97,13 +97,17 @@ impl Publisher {
                     StoreWait::new(messages, deliveries, self.patience, refusals).naming_doubt(names_doubt),
                 );
                 // Duplicates go too, since their first copy may not be stored. The stream knows their ids.
-                intake.push(whole, &account, (Some(self.patience), None), stored.is_guess);
+                intake.push(whole, (&account, &span), (Some(self.patience), None), stored.is_guess);
             }
-            _ if stored.is_guess => parts.for_each(|part| _ = intake.push(part, &account, (None, None), true)),
+            _ if stored.is_guess => {
+                let flush = self.guesses.upgrade().or_else(|| Some(Arc::new(self.flushes.as_ref()?.begin_unawaited())));
+                self.guesses = flush.as_ref().map(Arc::downgrade).unwrap_or_default();
+                parts.for_each(|part| _ = intake.push(part, (&account, &span), (None, flush.clone()), true));
+            }
             ack => {
                 let flushes = self.flushes.as_ref().filter(|_| stored.acknowledge == Acknowledge::WhenStored);
                 let flush = flushes.map(|flushes| Arc::new(flushes.begin()));
-                let push = |part| intake.push(part, &account, (None, flush.clone()), false);
+                let push = |part| intake.push(part, (&account, &span), (None, flush.clone()), false);
 
                 // A flush vouches for duplicates too, whose first copy the stream may have refused.
                 let lost = match flush.is_some() && deliveries < messages {

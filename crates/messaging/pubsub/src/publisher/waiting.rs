@@ -1,7 +1,7 @@
 //! The runs and pings that wait behind a blocked run.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 use std::time::Instant;
 
 use sinew_connection::clock;
@@ -46,6 +46,12 @@ impl Publisher {
                     return self.waiting.push_front(Waiting::Barrier(nonce));
                 }
                 Waiting::Barrier(nonce) => self.pong(nonce),
+                Waiting::Post(post) if self.delivery.workers_pending() => {
+                    return self.waiting.push_front(Waiting::Post(post));
+                }
+                Waiting::Post(post) => self.put_behind_parked(post),
+                Waiting::Behind(fence) if !fence.is_passed() => return self.waiting.push_front(Waiting::Behind(fence)),
+                Waiting::Behind(_) => {}
             }
             done += 1;
             if (self.has_searched() || done.is_multiple_of(CLOCK_CHECK_EVERY))
@@ -120,6 +126,11 @@ impl Publisher {
             if let Some(topic) = self.last_unwritten.take() {
                 self.hub.persistence.unwritten.wait(Waiter::Flush(flushes.begin(), topic));
             }
+            // A node that works offline stays in doubt, and its flushes must not wait for that to end.
+            if let Some(guesses) = self.guesses.upgrade().filter(|_| !self.hub.intake.is_in_doubt()) {
+                guesses.delay_flushes();
+                self.guesses = Weak::new();
+            }
             flushes.ping(nonce);
         }
 
@@ -151,7 +162,7 @@ impl Drop for Publisher {
                 Waiting::Rest(rest, audience) => {
                     rest.split_topics().map(|part| self.separately(part, &audience)).collect()
                 }
-                Waiting::Credit(_) | Waiting::Barrier(_) => continue,
+                Waiting::Credit(_) | Waiting::Barrier(_) | Waiting::Post(_) | Waiting::Behind(_) => continue,
             };
             for PendingRun { run, audience, .. } in runs {
                 if self.check(&run.topic).is_err() {

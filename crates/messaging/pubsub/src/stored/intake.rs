@@ -24,6 +24,7 @@ pub use self::withdraw::Withdrawal;
 use super::losses::{Loss, Losses};
 use super::topics::StoredTopics;
 use super::wait::{Fate, Patience};
+use crate::fence::Span;
 use crate::flushes::Unflushed;
 use crate::run::{Run, Slice};
 use crate::subscriber::{Waiters, wake_all};
@@ -138,7 +139,7 @@ impl Intake {
     pub(crate) fn push(
         &self,
         slice: Slice,
-        account: &Arc<Account>,
+        (account, span): (&Arc<Account>, &Arc<Span>),
         (patience, flush): (Option<Patience>, Option<Arc<Unflushed>>),
         is_guess: bool,
     ) -> u64 {
@@ -146,7 +147,7 @@ impl Intake {
         let limit = if is_guess && patience.is_none() { self.limit() / 2 } else { self.limit() };
         let has_room = slice.run().memory.is_some() && self.bytes() < limit;
 
-        let mut rest = Some(Unstored::new(slice, account, (patience, flush), false));
+        let mut rest = Some(Unstored::new(slice, (account, span), (patience, flush), false));
         let mut lost = 0;
         while let Some(all) = rest {
             let count = match all.slice.bytes() {
@@ -216,7 +217,8 @@ impl Intake {
         wake_all(self.blocked.lock().take());
     }
 
-    pub(crate) fn is_stalled(&self) -> bool {
+    /// Whether the store takes no messages for now.
+    pub fn is_stalled(&self) -> bool {
         self.is_stalled.load(Relaxed) || self.is_in_doubt()
     }
 
@@ -289,6 +291,7 @@ impl Intake {
 pub struct Unstored {
     slice: Slice,
     account: Arc<Account>,
+    span: Arc<Span>,
     patience: Option<Patience>,
     flush: Option<Arc<Unflushed>>,
     weight: usize,
@@ -302,7 +305,7 @@ pub struct Unstored {
 impl Unstored {
     fn new(
         slice: Slice,
-        account: &Arc<Account>,
+        (account, span): (&Arc<Account>, &Arc<Span>),
         (patience, flush): (Option<Patience>, Option<Arc<Unflushed>>),
         is_held: bool,
     ) -> Self {
@@ -312,6 +315,7 @@ impl Unstored {
         let new = Self {
             slice,
             account: Arc::clone(account),
+            span: Arc::clone(span),
             patience,
             flush,
             weight,
@@ -340,11 +344,12 @@ impl Unstored {
     }
 
     /// Settles a guess that is not to be written.
-    fn check_guess(self, topics: &StoredTopics) -> Option<Self> {
-        if self.is_guess && topics.waits(self.slice.run().topic.as_str()).is_none() {
+    fn check_guess(mut self, topics: &StoredTopics) -> Option<Self> {
+        let was_guess = std::mem::take(&mut self.is_guess);
+        if was_guess && topics.waits(self.slice.run().topic.as_str()).is_none() {
             self.without_stream();
             None
-        } else if self.is_guess && self.is_too_large() {
+        } else if was_guess && self.is_too_large() {
             self.lose(Loss::Refused, TOO_LARGE);
             None
         } else {
@@ -387,7 +392,8 @@ impl Unstored {
 
         self.is_settled = true;
         let front = self.slice.split_front(messages);
-        let part = |slice| Self::new(slice, &self.account, (self.patience, self.flush.clone()), self.is_held);
+        let part =
+            |slice| Self::new(slice, (&self.account, &self.span), (self.patience, self.flush.clone()), self.is_held);
         (part(front), Some(part(self.slice.clone())))
     }
 
@@ -414,7 +420,10 @@ impl Unstored {
 
         let topic = self.slice.run().topic.as_str();
         self.account.totals.losses.count(loss, self.slice.messages() as u64, topic, cause);
-        self.flush.iter().for_each(|flush| flush.refuse(topic, loss.refusal()));
+        // A guess may have no stream, and then nothing is lost.
+        if !self.is_guess {
+            self.flush.iter().for_each(|flush| flush.refuse(topic, loss.refusal()));
+        }
         self.settle(Fate::Lost(loss));
     }
 

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -10,22 +11,64 @@ use parking_lot::Mutex;
 use sinew_access::Permit;
 use sinew_connection::{clock, sleep_until};
 use sinew_observe::DropReason;
-use sinew_pubsub::{ClientState, Origin, PubSub, Publisher, Run, Submission};
+use sinew_pubsub::{ClientState, Fence, Origin, Post, PubSub, Publisher, Run, Submission};
+use sinew_topic::Topic;
 use sinew_wire::entry::{self, Entries, Summary};
 use sinew_wire::stream::{Append, Appended, DURABLE_INSTANCE, Operation, Response};
 use sinew_wire::{Features, PeerId};
 use tracing::{debug, info};
 
 use super::expiry::expiry_of;
+use crate::host::HashMap;
 
 pub(super) struct Republisher {
     publisher: Publisher,
     hold: Option<Hold>,
+    /// The instance of the client whose plain publishes must keep their order with these messages.
+    follows: Option<(u64, Arc<Undelivered>)>,
+}
+
+/// The topics on which a client's stored messages have yet to reach their subscribers' queues.
+#[derive(Debug, Default)]
+pub(super) struct Undelivered {
+    /// Saves the lock while there are none.
+    is_any: AtomicBool,
+    /// The fence behind the last message. Bounded by the runs that wait.
+    topics: Mutex<HashMap<Topic, Fence>>,
+}
+
+impl Undelivered {
+    fn add(&self, topic: Topic) -> Post {
+        let (fence, post) = Fence::with_post();
+        let mut topics = self.topics.lock();
+        if topics.len() == topics.capacity() {
+            topics.retain(|_, fence| !fence.is_passed());
+        }
+
+        topics.insert(topic, fence);
+        self.is_any.store(true, Ordering::Release);
+        post
+    }
+
+    /// Takes the fences that the client's next plain run has to wait for.
+    #[inline]
+    pub(super) fn take(&self, run: &Run, mut wait: impl FnMut(Fence)) {
+        if !self.is_any.load(Ordering::Acquire) {
+            return;
+        }
+
+        let mut topics = self.topics.lock();
+        let ended =
+            topics.extract_if(|topic, fence| fence.is_passed() || run.names().any(|name| name == topic.as_str()));
+        ended.filter(|(_, fence)| !fence.is_passed()).for_each(|(_, fence)| wait(fence));
+        self.is_any.store(!topics.is_empty(), Ordering::Release);
+    }
 }
 
 /// Runs that wait to learn whether newer ones have overtaken them. They count in the node's queue memory.
 struct Hold {
     runs: Vec<Run>,
+    posts: Vec<Post>,
     /// In a mutex only so that the owner is `Sync`.
     is_overtaken: Mutex<BoxFuture<'static, bool>>,
 }
@@ -41,18 +84,28 @@ impl Republisher {
         // The permission was checked before the messages were stored.
         let client = ClientState::new(Features::default(), Permit::unrestricted());
         let publisher = pubsub.publisher(Arc::new(Origin { peer, instance: DURABLE_INSTANCE }), client);
-        Self { publisher, hold: None }
+        Self { publisher, hold: None, follows: None }
+    }
+
+    /// Keeps the order with the plain publishes of the client that has this `instance`.
+    pub(super) fn in_order_with(self, instance: u64, undelivered: &Arc<Undelivered>) -> Self {
+        Self { follows: Some((instance, Arc::clone(undelivered))), ..self }
     }
 
     /// Keeps the next runs back until `is_overtaken` is known. If it is true, subscribers are told that they have missed them.
     pub(super) fn hold_until(&mut self, is_overtaken: impl Future<Output = bool> + Send + 'static) {
-        self.hold.get_or_insert_with(|| Hold { runs: Vec::new(), is_overtaken: Mutex::new(Box::pin(is_overtaken)) });
+        self.hold.get_or_insert_with(|| Hold {
+            runs: Vec::new(),
+            posts: Vec::new(),
+            is_overtaken: Mutex::new(Box::pin(is_overtaken)),
+        });
     }
 
     fn release(&mut self, is_overtaken: bool) {
-        let Some(Hold { runs, .. }) = self.hold.take() else { return };
+        let Some(Hold { runs, posts, .. }) = self.hold.take() else { return };
         if !is_overtaken {
-            return runs.into_iter().for_each(|run| self.submit(run, clock::now()));
+            runs.into_iter().for_each(|run| self.submit(run, clock::now()));
+            return posts.into_iter().for_each(|post| self.publisher.put(post));
         }
 
         let messages: u64 = runs.iter().map(|run| u64::from(run.messages)).sum();
@@ -84,10 +137,20 @@ impl Republisher {
             entries.truncate(entry::prefix_len(&entries, messages));
         }
         let ttl_ms = append.ttl_ms;
-        let run = self.publisher.run(topic, entries, Summary { messages, ..summary }, stored.first_seq, ttl_ms, now);
-        match &mut self.hold {
-            Some(hold) if run.memory.is_some() => hold.runs.push(run),
-            _ => self.submit(run, now),
+        let mut run =
+            self.publisher.run(topic.clone(), entries, Summary { messages, ..summary }, stored.first_seq, ttl_ms, now);
+        run.lane = self.follows.as_ref().map_or(run.lane, |(instance, _)| *instance as u32);
+        if run.memory.is_none() {
+            return self.submit(run, now);
+        }
+
+        if let Some(hold) = &mut self.hold {
+            hold.runs.push(run);
+            return hold.posts.extend(self.follows.as_ref().map(|(_, undelivered)| undelivered.add(topic)));
+        }
+        self.submit(run, now);
+        if let Some((_, undelivered)) = self.follows.as_ref().filter(|_| self.publisher.has_undelivered()) {
+            self.publisher.put(undelivered.add(topic));
         }
     }
 
@@ -178,7 +241,7 @@ impl Republisher {
 }
 
 /// The topics on which live subscribers get the messages of a write.
-pub(super) fn topics_of(operation: &Operation) -> impl Iterator<Item = &str> {
+pub(super) fn topics_of(operation: &Operation) -> impl Iterator<Item = &str> + Clone {
     let parts = match operation {
         Operation::Commit(transaction) => &transaction.parts[..],
         _ => &[],

@@ -1,19 +1,22 @@
 //! Serves the stream requests of one connection, on the client's node.
 
-use std::collections::VecDeque;
+mod waiting;
+
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use sinew_access::{Operation as Row, Permit, Target};
-use sinew_connection::{Outgoing, clock, sleep_until};
+use sinew_connection::{Outgoing, clock};
 use sinew_core::{Budget, Reservation};
+use sinew_pubsub::{Fence, Publisher, Run};
 use sinew_stream::{ClientId, Item};
 use sinew_wire::entry::{self, EntryLimits, Summary};
 use sinew_wire::stream::{self, ConsumerRef, MAX_REQUEST_HEAD, Operation, Rejection, Request, Response, Verdict};
 use sinew_wire::{DecodeError, Features, MAX_PAYLOAD, Refusal};
 use tokio::sync::mpsc;
 
+use self::waiting::{Turn, WaitingWrites};
 use super::authorize::Gate;
 use super::backup::OpenBackup;
 use super::caller::Caller;
@@ -27,7 +30,7 @@ use super::lookups;
 use super::outbox::Outbox;
 use super::probe::probe;
 use super::quotas;
-use super::republish::Republisher;
+use super::republish::{Republisher, Undelivered, topics_of};
 use super::visible::filter_answer;
 use super::workers::Workers;
 use crate::host::{self, HashMap};
@@ -67,7 +70,8 @@ struct Open {
 
 #[derive(Debug)]
 enum Event {
-    Request(Box<Open>),
+    /// With the fence behind the earlier plain publishes that it must not overtake.
+    Request(Box<Open>, Option<Fence>),
     PermissionsChanged,
     /// The client has closed, and will not reconnect.
     Closed,
@@ -83,6 +87,7 @@ pub struct StreamSession {
     limits: EntryLimits,
     window: Arc<Budget>,
     budget: Arc<Budget>,
+    undelivered: Arc<Undelivered>,
 }
 
 impl StreamSession {
@@ -99,18 +104,19 @@ impl StreamSession {
         let deferred = context.local.metrics.deferred.clone();
         let outbox = Outbox::new(outgoing, Arc::clone(&context.budget), deferred);
         let room = if features.contains(Features::LARGE_PAYLOADS) { context.budget.limit() / 2 } else { 0 };
+        let undelivered = Arc::default();
         let task = Task {
             context: Arc::clone(context),
             client,
             session: host::random(),
             permit,
             outbox: outbox.clone(),
-            republisher: Republisher::new(&context.pubsub, client.peer),
+            republisher: Republisher::new(&context.pubsub, client.peer).in_order_with(client.instance, &undelivered),
             doubts: Doubts::default(),
             answers,
             answered,
             open: HashMap::default(),
-            paced: VecDeque::new(),
+            waiting: WaitingWrites::new(),
             last_errand: 0,
             workers: Workers::default(),
             has_written: false,
@@ -124,6 +130,7 @@ impl StreamSession {
             limits: limits.for_streams(),
             window: Arc::new(Budget::new(WINDOW_BYTES)),
             budget: Arc::clone(&context.budget),
+            undelivered,
         }
     }
 
@@ -132,11 +139,23 @@ impl StreamSession {
         Gate::new(permit).allows(Row::Store, Target::REALM)
     }
 
-    /// Handles the body of a stream frame. Never waits.
+    /// The topics on which a stream frame stores messages. None if it is malformed.
+    pub fn written_topics(body: &[u8]) -> Vec<String> {
+        let Ok((_, request, _)) = stream::decode(body) else { return Vec::new() };
+        written_topics(&request).map(str::to_owned).collect()
+    }
+
+    /// Call it before the client's `publisher` gets a run. The run then follows the stored messages on its topics.
+    #[inline]
+    pub fn go_before(&self, run: &Run, publisher: &mut Publisher) {
+        self.undelivered.take(run, |fence| publisher.wait_behind(fence));
+    }
+
+    /// Handles the body of a stream frame. Its messages follow the runs that the client's `publisher` has got. Never waits.
     ///
     /// # Errors
     /// The frame is malformed, so the connection has to be closed.
-    pub fn frame(&self, body: &[u8], received: Instant) -> Result<(), Refusal> {
+    pub fn frame(&self, body: &[u8], publisher: Option<&mut Publisher>, received: Instant) -> Result<(), Refusal> {
         let (id, request, entries) = stream::decode(body)?;
         let summaries = match entry_summaries(&request, entries, &self.limits) {
             // After a reconnect, the client repeats messages that its previous node allowed.
@@ -159,10 +178,12 @@ impl StreamSession {
         // The largest message must fit beside the requests that wait for messages.
         let share = cost.min(WINDOW_BYTES / 2);
         let queued = self.window.try_reserve(share).zip(self.budget.try_reserve(cost)).is_some_and(|memory| {
+            let publisher = publisher.filter(|_| !summaries.is_empty());
+            let fence = publisher.and_then(|publisher| publisher.fence_for(written_topics(&request)));
             let entries = Bytes::copy_from_slice(entries);
             let open =
                 Open { id, request, further_pages, entries, summaries, received, generation: 0, _memory: memory };
-            self.events.try_send(Event::Request(Box::new(open))).is_ok()
+            self.events.try_send(Event::Request(Box::new(open), fence)).is_ok()
         });
         if !queued {
             self.outbox.defer(id);
@@ -184,6 +205,15 @@ impl StreamSession {
     pub fn close(self) {
         let _full = self.events.try_send(Event::Closed);
     }
+}
+
+fn written_topics(request: &Request) -> impl Iterator<Item = &str> + Clone {
+    let (single, series) = match request {
+        Request::Write(_, operation) => (Some(operation), &[][..]),
+        Request::Series(series) => (None, &series.writes[..]),
+        _ => (None, &[][..]),
+    };
+    single.into_iter().chain(series.iter().map(|(operation, _)| operation)).flat_map(topics_of)
 }
 
 /// Validates the entries of a request. The state trusts an append's description of them.
@@ -240,8 +270,7 @@ struct Task {
     answered: mpsc::Receiver<(u64, Answer)>,
     /// By the number of the errand, because a client could reuse its ids.
     open: HashMap<u64, Box<Open>>,
-    /// The writes that wait for the quota `rate`, and until when. Bounded by the client's window.
-    paced: VecDeque<(Instant, Box<Open>)>,
+    waiting: WaitingWrites<Box<Open>>,
     last_errand: u64,
     workers: Workers,
     has_written: bool,
@@ -253,18 +282,13 @@ struct Task {
 impl Task {
     async fn run(mut self, mut events: mpsc::Receiver<Event>) {
         let closed = loop {
-            let due = self.paced.front().map(|(due, _)| *due);
             tokio::select! {
                 biased;
                 Some((errand, answer)) = self.answered.recv() => self.answer(errand, answer),
                 () = self.republisher.advance(), if self.republisher.is_blocked() => {}
-                () = sleep_until(due), if due.is_some() => {
-                    if let Some((_, open)) = self.paced.pop_front() {
-                        self.request(open);
-                    }
-                }
+                Some(turn) = self.waiting.next(self.context.pubsub.intake()) => self.take_turn(turn),
                 event = events.recv() => match event {
-                    Some(Event::Request(open)) => self.pace(open),
+                    Some(Event::Request(open, fence)) => self.pace(open, fence),
                     Some(Event::PermissionsChanged) => self.recheck(),
                     Some(Event::Moved) => self.workers.clear(),
                     Some(Event::Closed) => break true,
@@ -276,17 +300,30 @@ impl Task {
     }
 
     /// A write also waits behind earlier ones, which keeps their order. Reads pass.
-    fn pace(&mut self, open: Box<Open>) {
+    fn pace(&mut self, open: Box<Open>, fence: Option<Fence>) {
         let wait = match open.entries.len() {
             0 => Ok(Duration::ZERO),
             bytes => self.permit.pace(bytes, open.received),
         };
-        let is_behind = !self.paced.is_empty() && matches!(open.request, Request::Write(..) | Request::Series(_));
+        let is_behind = !self.waiting.is_empty() && matches!(open.request, Request::Write(..) | Request::Series(_));
 
         match wait {
-            Ok(wait) if wait.is_zero() && !is_behind => self.request(open),
-            Ok(wait) => self.paced.push_back((open.received + wait, open)),
+            Ok(wait) if wait.is_zero() && !is_behind && fence.is_none() => self.request(open),
+            Ok(wait) => {
+                let due = open.received + wait;
+                self.waiting.push(open, due, fence);
+            }
             Err(over) => self.outbox.send(open.id, &Response::NotExecuted(over.into()), Bytes::new()),
+        }
+    }
+
+    fn take_turn(&mut self, turn: Turn<Box<Open>>) {
+        match turn {
+            Turn::Go(open) => self.request(open),
+            Turn::Stalled(open) => {
+                let response = Response::unavailable("the client's earlier messages wait for the store");
+                self.outbox.send(open.id, &response, Bytes::new());
+            }
         }
     }
 
@@ -366,6 +403,12 @@ impl Task {
             }
             Err(rejection) => rejection.into(),
         };
+        if matches!(open.request, Request::Write(..) | Request::Series(_)) {
+            // The client's next message follows the response, and must find these ones passed on.
+            self.conclude(&open, answer.response.clone());
+            return self.outbox.send(open.id, &answer.response, answer.entries);
+        }
+
         let is_sent = self.outbox.try_send(open.id, &answer.response, answer.entries);
         if let (Request::Fetch(fetch), Response::Page(page)) = (&mut open.request, &answer.response)
             && is_sent
@@ -383,20 +426,22 @@ impl Task {
                 self.open.insert(errand, open);
                 return;
             }
-            return self.request(open);
+            self.request(open);
         }
+    }
 
+    fn conclude(&mut self, open: &Open, response: Response) {
         let now = clock::now();
         let took = now.saturating_duration_since(open.received);
         let mut stored = 0;
         match &open.request {
             Request::Write(sequence, operation) => {
-                self.doubts.note(sequence.number, operation, &answer.response);
+                self.doubts.note(sequence.number, operation, &response);
                 let run = open.summaries.first().map(|summary| (open.entries.clone(), *summary));
-                stored = self.finish_write(operation, answer.response, run, took, now);
+                stored = self.finish_write(operation, response, run, took, now);
             }
             Request::Series(series) => {
-                let responses = answer.response.for_each_of(series.writes.len());
+                let responses = response.for_each_of(series.writes.len());
                 let parts = series.parts().zip(responses).zip(&open.summaries);
                 for (index, (((operation, at), response), summary)) in (0..).zip(parts) {
                     self.doubts.note(series.first.number.saturating_add(index), operation, &response);
@@ -510,6 +555,11 @@ impl Task {
 
     /// Waits for the open writes, so that their messages reach ordinary subscribers. Then releases the client's workers.
     async fn clean_up(&mut self, closed: bool) {
+        self.waiting.drop_paced();
+        while let Some(turn) = self.waiting.next(self.context.pubsub.intake()).await {
+            self.take_turn(turn);
+        }
+
         self.open.retain(|_, open| matches!(open.request, Request::Write(..) | Request::Series(_)));
         while !self.open.is_empty()
             && let Some((errand, answer)) = self.answered.recv().await

@@ -6,14 +6,16 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Once};
 use std::time::{Duration, Instant};
 
-use sinew_connection::{End, Handler};
+use sinew_connection::{End, Handler, clock};
 use sinew_observe::DropReason;
 use sinew_pubsub::{Block, Submission, Wants};
 use sinew_wire::publish::{Flags, PublishHeader};
-use sinew_wire::{Control, Features, Frame, FrameKind, HEADER_LEN, Limit, Refusal, entry, ttl};
+use sinew_wire::{Control, Features, Frame, FrameKind, HEADER_LEN, Limit, Refusal, Subscribe, entry, ttl};
 use tracing::warn;
 
+use super::held::{Held, after_wait, is_request, is_write};
 use super::{LAST_PING, Session};
+use crate::settling::Released;
 
 /// A ping ends the connection if more is queued behind a blocked run than this many pings, and as many runs as credit
 /// allows. Pings need this limit because they cost no credit.
@@ -30,6 +32,15 @@ impl Handler for Session {
         self.context.metrics.bytes_in.inc_by((HEADER_LEN + frame.body.len()) as u64);
         match frame.kind {
             FrameKind::Publish => Ok(self.publish(frame, now)?),
+            FrameKind::Control if self.held.settling.is_holding() => {
+                self.offer(Held::Control(Control::decode(frame.body)?), now)
+            }
+            FrameKind::Call if self.must_hold(|| is_request(frame.body)) => {
+                self.offer(Held::Call(frame.keep(frame.body)), now)
+            }
+            FrameKind::Stream if self.must_hold(|| is_write(frame.body)) => {
+                self.offer(Held::Stream(frame.keep(frame.body)), now)
+            }
             FrameKind::Control => self.control(Control::decode(frame.body)?, now),
             FrameKind::Call => Ok(self.endpoint.frame(frame.body, now)?),
             FrameKind::Stream => self.stream_frame(frame.body, now),
@@ -46,6 +57,85 @@ impl Handler for Session {
 }
 
 impl Session {
+    /// Whether a frame waits for the client's new subscriptions, because it `may_cause` messages or follows one that does.
+    #[inline]
+    fn must_hold(&mut self, may_cause: impl FnOnce() -> bool) -> bool {
+        let settling = &mut self.held.settling;
+        !settling.is_settled()
+            && ((may_cause() && settling.must_wait(|| self.context.mesh.clone())) || settling.is_holding())
+    }
+
+    pub(super) fn release(&mut self, Released { items, gaps }: Released<(Held, Instant)>) -> Result<(), End> {
+        let told = gaps.iter().filter_map(|number| self.subscriptions.active.get(number));
+        told.for_each(|subscription| subscription.missed_some());
+
+        let mut items = items.into_iter();
+        while let Some((frame, arrived)) = items.next() {
+            let subscriptions = self.subscriptions.active.len();
+            self.pass_on(frame, arrived)?;
+
+            // The frames behind a subscription that was held have yet to wait for it.
+            if self.subscriptions.active.len() > subscriptions {
+                return items.chain(self.held.take_all()).try_for_each(|(frame, arrived)| self.offer(frame, arrived));
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn release_all(&mut self) -> Result<(), End> {
+        self.held.take_all().into_iter().try_for_each(|(frame, arrived)| self.pass_on(frame, arrived))
+    }
+
+    fn offer(&mut self, frame: Held, arrived: Instant) -> Result<(), End> {
+        let must_wait = match &frame {
+            Held::Publish(_) => self.must_hold(|| true),
+            Held::Call(body) => self.must_hold(|| is_request(body)),
+            Held::Stream(body) => self.must_hold(|| is_write(body)),
+            Held::Control(control) => self.held.must_follow(control),
+        };
+        if !must_wait {
+            return self.pass_on(frame, arrived);
+        }
+
+        self.held.hold(frame, arrived);
+        Ok(())
+    }
+
+    fn pass_on(&mut self, frame: Held, arrived: Instant) -> Result<(), End> {
+        let now = clock::now();
+        match frame {
+            Held::Publish(submission) => self.submit(submission, arrived),
+            Held::Call(body) => self.endpoint.frame(&after_wait(body, now.saturating_duration_since(arrived)), now)?,
+            Held::Stream(body) => self.stream_frame(&body, arrived)?,
+            Held::Control(control) => self.control(control, now)?,
+        }
+        Ok(())
+    }
+
+    #[inline]
+    fn submit(&mut self, submission: Submission, now: Instant) {
+        if let Some(streams) = &self.streams {
+            streams.go_before(&submission.run, &mut self.publisher);
+        }
+        self.publisher.submit(submission, now);
+    }
+
+    fn subscribe(
+        &mut self,
+        subscribe: Subscribe,
+        position: Option<u64>,
+        every_ms: u32,
+        now: Instant,
+    ) -> Result<(), End> {
+        let number = subscribe.subscription;
+        self.subscriptions.subscribe(subscribe, position, every_ms, now)?;
+
+        if self.subscriptions.active.contains_key(&number) {
+            self.held.settling.note_subscription(number, now);
+        }
+        Ok(())
+    }
+
     fn publish(&mut self, frame: Frame<'_>, now: Instant) -> Result<(), Refusal> {
         let (header, entries) = PublishHeader::decode(frame.body)?;
         let PublishHeader { flags, topic, entries_len, messages, first_seq, ttl_ms, deadline_ms } = header;
@@ -90,7 +180,11 @@ impl Session {
         }
 
         let deadline = deadline.min(config.max_deadline);
-        self.publisher.submit(Submission { run, wants, deadline, retain, require_subscribers }, now);
+        let submission = Submission { run, wants, deadline, retain, require_subscribers };
+        match self.must_hold(|| true) {
+            true => self.held.hold(Held::Publish(submission), now),
+            false => self.submit(submission, now),
+        }
         Ok(())
     }
 
@@ -119,15 +213,16 @@ impl Session {
                     self.context.clocks.keep((self.client.peer, self.client.instance), known);
                 }
             }
-            Control::Subscribe(subscribe) => self.subscriptions.subscribe(subscribe, None, 0, now)?,
-            Control::Resume { subscribe, position } => {
-                self.subscriptions.subscribe(subscribe, Some(position), 0, now)?
-            }
+            Control::Subscribe(subscribe) => self.subscribe(subscribe, None, 0, now)?,
+            Control::Resume { subscribe, position } => self.subscribe(subscribe, Some(position), 0, now)?,
             Control::SubscribeEvery { subscribe, position, every_ms } => {
-                self.subscriptions.subscribe(subscribe, position, every_ms, now)?
+                self.subscribe(subscribe, position, every_ms, now)?
             }
             Control::Every { subscription, every_ms } => self.subscriptions.set_every(subscription, every_ms),
-            Control::Unsubscribe { subscription } => self.subscriptions.unsubscribe(subscription),
+            Control::Unsubscribe { subscription } => {
+                self.held.settling.note_end(subscription);
+                self.subscriptions.unsubscribe(subscription);
+            }
             Control::Ping { .. } if self.publisher.backlog() > self.max_backlog() => {
                 return Err(End::violation("too much sent while a publish waits"));
             }
@@ -170,6 +265,6 @@ impl Session {
                 self.subscriptions.state.features(),
             ))
         });
-        Ok(session.frame(body, now)?)
+        Ok(session.frame(body, Some(&mut self.publisher), now)?)
     }
 }

@@ -40,6 +40,8 @@ const EVENTS: usize = 64;
 pub(crate) enum Command {
     /// Wait up to `limit` until all members know what we published.
     Settle { limit: Duration, answer: oneshot::Sender<Settled> },
+    /// The same, for some members.
+    SettleAmong { members: Vec<PeerId>, limit: Duration, answer: oneshot::Sender<Settled> },
     /// The same, unless the news of this node may travel slowly. Then `answer` is dropped.
     SettleJoin { limit: Duration, answer: oneshot::Sender<Settled> },
     /// End the slow travel of that news, and settle if some of it may be under way. Otherwise `answer` is dropped.
@@ -269,6 +271,10 @@ impl Driver {
         let now = Instant::now();
         match command {
             Command::Settle { limit, answer } => self.settle(limit, answer),
+            Command::SettleAmong { members, limit, answer } => {
+                let token = self.open_settle(answer);
+                self.membership.settle_among(token, members, limit, now);
+            }
             Command::SettleJoin { limit, answer } => {
                 self.take_changes();
                 if !self.membership.is_paced(now) {
@@ -319,6 +325,12 @@ impl Driver {
     }
 
     fn settle(&mut self, limit: Duration, answer: oneshot::Sender<Settled>) {
+        let token = self.open_settle(answer);
+        self.membership.settle_within(token, limit, Instant::now());
+    }
+
+    /// Returns the token.
+    fn open_settle(&mut self, answer: oneshot::Sender<Settled>) -> u64 {
         // The answer must cover every earlier subscription and service.
         self.take_changes();
         self.next_settle += 1;
@@ -326,7 +338,7 @@ impl Driver {
         // Drop the requests that have timed out.
         self.settles.retain(|_, waiting| !waiting.is_closed());
         self.settles.insert(self.next_settle, answer);
-        self.membership.settle_within(self.next_settle, limit, Instant::now());
+        self.next_settle
     }
 
     /// Whether a connection to this peer may show that the link is thin, so that the record should wait for it.

@@ -223,6 +223,7 @@ impl Client {
             stamp: 0.into(),
             hops: 0,
             priority: options.priority,
+            lane: self.publisher.origin().instance as u32,
             ack: None,
             packed: if options.pack { sinew_wire::pack::pack(&entries).map(Bytes::from) } else { None },
             memory: self.budget.try_reserve(entries.len() + Run::OVERHEAD),

@@ -38,7 +38,7 @@ pub(super) async fn visit(client: &Client) -> Result<(), Rejection> {
         let request = Request::Write(Sequence { number, previous, oldest }, Operation::Append(message.append.clone()));
         let mut frame = BytesMut::new();
         stream::encode(number, &request, &message.encoded(), &mut frame);
-        session.frame(&frame, clock::now()).unwrap();
+        session.frame(&frame, None, clock::now()).unwrap();
         previous = number;
     }
 
