@@ -245,7 +245,7 @@ class Stream(Managed):
         return [_rows.job_info(row) for row in await self._session.run(self._consumer(consumer).jobs(state, limit))]
 
     async def order(self, consumer: str) -> str:
-        """A consumer's `order_by`: "none", "topic", or tokens such as "2,3"."""
+        """A consumer's `order_by`: "none", "topic", "keyed", or tokens such as "2,3"."""
         return await self._session.run(self._consumer(consumer).order())
 
     async def get(self, seq: int, *, filter: str | Sequence[str] = ()) -> StoredMessage | None:

@@ -263,7 +263,7 @@ class PutOptions(TypedDict, total=False):
 
 class PushOptions(TypedDict, total=False):
     key: str | None
-    """Written like a topic. With `order_by="key"`, the jobs of one key run one after another."""
+    """Written like a topic. The jobs of one key run one after another."""
     delay: Time | None
     id: str | bytes | None
     """A second job with this id is not stored, within the queue's `dedup` time."""

@@ -505,8 +505,7 @@ async fn new_replicas_copy_the_index_of_an_old_log() -> Result<()> {
     sinew_tests::join(&[&first, &second, &third]).await?;
     ok(&first, &format!("store add {}", second.id())).await?;
     roles(&first, &["leader", "spare"]).await?;
-    // Nothing is left for the command to do.
-    ensure!(ok(&third, "store upgrade").await?[0]["format"] == 9);
+    ensure!(ok(&third, "store upgrade").await?[0]["format"] == 10);
 
     ok(&first, &format!("store add {}", third.id())).await?;
     roles(&third, THREE).await?;

@@ -27,7 +27,7 @@ pub(crate) struct Schedule {
     /// Time zone of --cron, such as Europe/Berlin [default: UTC]
     #[arg(long, value_name = "ZONE", aliases = ["tz", "timezone"], conflicts_with = "every")]
     pub(crate) time_zone: Option<String>,
-    /// With `work --order-by key`, the jobs with one key run one after the other
+    /// The jobs with one key run one after the other
     #[arg(long, env = "SINEW_SCHEDULE_KEY", hide_env = true, value_parser = parse_topic)]
     pub(crate) key: Option<String>,
 }

@@ -374,7 +374,7 @@ pub(crate) enum QueueCommand {
     Order {
         #[command(flatten)]
         of: ConsumerName,
-        /// What they have in common: key, topic, positions of the topic's tokens such as 2,3, or none
+        /// What they have in common: key, topic, positions of the topic's tokens such as 2,3, none, or keyed (key, but not for jobs without one)
         by: Option<OrderBy>,
     },
     /// List the dead letters, with their attempts and last errors
@@ -428,7 +428,7 @@ pub(crate) struct Push {
     /// Add each non-empty line of standard input, or of --file, as a job
     #[arg(long, env = "SINEW_PUSH_LINES", hide_env = true)]
     pub(crate) lines: bool,
-    /// With `work --order-by key`, the jobs with one key run one after the other
+    /// The jobs with one key run one after the other
     #[arg(long, env = "SINEW_PUSH_KEY", hide_env = true, value_parser = parse_topic)]
     pub(crate) key: Option<String>,
     /// Workers get the job only after this time
@@ -471,7 +471,7 @@ pub(crate) struct Redelivery {
     /// Make a message a dead letter after N failed deliveries; stored for all workers [default: 20]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) max_deliveries: Option<u32>,
-    /// One message at a time per key, per topic, or per tokens of the topic such as 2,3; stored for all workers [default: none]
+    /// One message at a time per key, per topic, or per tokens of the topic such as 2,3; stored for all workers [default: keyed for a queue, else none]
     #[arg(long, value_name = "key|topic|TOKENS")]
     pub(crate) order_by: Option<OrderBy>,
 }

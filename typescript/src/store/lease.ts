@@ -90,11 +90,12 @@ export class Lease {
     }
   }
 
-  /** Whether the consumer delivers in an order. If the store cannot say, it may. */
-  async isOrdered(): Promise<boolean> {
+  /** Whether a job with this key has a place in an order. If the store cannot say, it may. */
+  async isOrdered(key: string | undefined): Promise<boolean> {
     const head = { type: 'Jobs', consumer: this.consumer, state: 'running', from: 0, max: 0 } as const;
     return this.#session.ask('Jobs', head, {}).then(
-      ({ order }) => order.type !== 'None',
+      // A new queue's order has no tokens, and leaves out the jobs without a key.
+      ({ order }) => (order.type === 'Tokens' && order.positions.length === 0 ? key !== undefined : order.type !== 'None'),
       () => true,
     );
   }

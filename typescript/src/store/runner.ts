@@ -238,7 +238,7 @@ export class Runner implements Part {
       job.stop(new SinewError('timed-out', `the job has not ended within its time limit of ${this.#timeLimit} ms`));
 
       // A handler cannot be stopped. With an order, failing the attempt now would let its key go on beside it.
-      void lease.isOrdered().then((isOrdered) => {
+      void lease.isOrdered(job.key).then((isOrdered) => {
         if (!isOrdered) this.#settle(job, lease, { cause: job.error });
       });
     });

@@ -35,7 +35,7 @@ export interface PutOptions {
 
 /** The options of a new job. */
 export interface PushOptions {
-  /** It is written like a topic. With `orderBy: 'key'`, the jobs of one key run one after another. */
+  /** It is written like a topic. The jobs of one key run one after another. */
   readonly key?: string | undefined;
 
   /** Workers get the job only after this many milliseconds. */

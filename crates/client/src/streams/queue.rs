@@ -103,7 +103,8 @@ impl Push {
         Self { delay_ms: long_millis(delay), ..self }
     }
 
-    /// Jobs with the same key run one after the other, once the queue has [`Consumer::order_by`].
+    /// Jobs with the same key run one after the other, in the order in which they were pushed. A queue from before
+    /// format 10 of the log needs [`Consumer::order_by`] for that.
     ///
     /// The key ends the job's topic, so it may have dots, but no spaces or wildcards.
     pub fn key(mut self, key: impl AsRef<str>) -> Self {

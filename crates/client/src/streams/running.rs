@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesOrdered, FuturesUnordered};
-use sinew_wire::stream::{OrderBy, Rejection};
+use sinew_wire::stream::Rejection;
 use tokio::task::JoinError;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
@@ -164,8 +164,8 @@ async fn overrun((attempt, error): Ended, consumer: Consumer) -> Ended {
         loop {
             match consumer.order().await {
                 Err(StreamError::Rejected(Rejection::Unavailable(_))) => {}
-                Ok(OrderBy::None) | Err(_) => return,
-                Ok(_) => break,
+                Ok(order) if order.applies_to(attempt.topic()) => break,
+                _ => return,
             }
         }
         warn!("job {} runs on after its time limit, and holds up its key until it ends", attempt.seq());

@@ -231,7 +231,7 @@ impl Consumer {
             self.take_open(seq, taken, common)?;
             // A delayed message joins its line when it is due.
             let lines = self.lines.as_ref().filter(|_| until <= common.now);
-            let place = lines.map(|lines| lines.end_for(&run.label.topic, &*common.tables));
+            let place = lines.and_then(|lines| lines.end_for(&run.label.topic, &*common.tables));
 
             let open = if self.is_full(common) {
                 taken.steps = 0;

@@ -8,6 +8,7 @@ use sinew_wire::stream::{DEAD_LETTERS, StreamKind};
 use crate::common::Common;
 use crate::consumer::{Consumer, millis};
 use crate::filter::Filter;
+use crate::lines::Lines;
 use crate::run::Run;
 use crate::state::State;
 use crate::stream::Stream;
@@ -82,7 +83,8 @@ impl Stream {
 impl Consumer {
     fn cancel(&mut self, seq: u64, tables: &mut dyn Tables) {
         let Some(open) = self.open.get(seq, tables) else { return };
-        if open.is_leased() && self.lines.is_some() {
+        let holds_up_key = |lines: &Lines| !lines.by.is_keyed() || lines.place_of(seq, tables).is_some();
+        if open.is_leased() && self.lines.as_ref().is_some_and(holds_up_key) {
             let note = self.notes.entry(seq).or_default();
             note.is_removed = true;
             note.is_cancelled = true;

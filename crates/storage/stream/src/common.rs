@@ -54,6 +54,10 @@ pub const MARKS_FORMAT: u8 = 8;
 /// a full disk has a code. Deadlines follow a confirmed pause, and a stream that is created after a recovery skips ahead.
 pub const CODES_FORMAT: u8 = 9;
 
+/// The format of the log from which a new queue orders the jobs that have a key, and a plain publish is refused if its
+/// id is that of a message on another topic.
+pub const ORDER_FORMAT: u8 = 10;
+
 /// The runs that a job such as expiry or a purge removes at once. It takes some milliseconds.
 pub(crate) const STEP: usize = 2_048;
 
@@ -95,6 +99,8 @@ pub(crate) struct Common {
     pub(crate) has_marks: bool,
     /// Whether the log has switched to [`CODES_FORMAT`].
     pub(crate) has_codes: bool,
+    /// Whether the log has switched to [`ORDER_FORMAT`].
+    pub(crate) has_order: bool,
     /// The [mark](crate::marks) of the messages that are being stored.
     pub(crate) mark: Option<u32>,
     /// The time of the last batch, in milliseconds. Clients see only its date in `calendar`.
@@ -139,6 +145,7 @@ impl Common {
             excuses_outages: false,
             has_marks: false,
             has_codes: false,
+            has_order: false,
             mark: Some(NO_SESSION),
             now: 0,
             calendar: Arc::default(),

@@ -80,7 +80,10 @@ impl State {
         let topic = consumer.message(seq, index, tables)?.label.topic.clone();
         let is_behind = || {
             consumer.lines.as_ref().is_some_and(|lines| {
-                !lines.place_of(seq, tables).unwrap_or_else(|| lines.end_for(&topic, tables)).is_first()
+                lines
+                    .place_of(seq, tables)
+                    .or_else(|| lines.end_for(&topic, tables))
+                    .is_some_and(|place| !place.is_first())
             })
         };
         let state = match open.phase {

@@ -47,11 +47,17 @@ impl Lines {
         Self { by, owner, len: 0, unwritten: None }
     }
 
-    /// The place that a further message on this topic would get.
-    pub(crate) fn end_for(&self, topic: &str, tables: &dyn Tables) -> Place {
+    /// The place that a further message on this topic would get. `None` if it waits in no line.
+    pub(crate) fn end_for(&self, topic: &str, tables: &dyn Tables) -> Option<Place> {
+        if !self.by.applies_to(topic) {
+            return None;
+        }
+
         let token = |position: &u8| topic.split('.').nth(usize::from(*position).wrapping_sub(1)).unwrap_or_default();
         let key = match &self.by {
-            OrderBy::Tokens(positions) => positions.iter().map(token).fold(Fields::default(), Fields::text),
+            OrderBy::Tokens(positions) if !self.by.is_keyed() => {
+                positions.iter().map(token).fold(Fields::default(), Fields::text)
+            }
             _ => Fields::default().text(topic),
         };
 
@@ -59,10 +65,14 @@ impl Lines {
             Some((last, place)) if *place.key == *key => *last,
             _ => tables.get(&self.end_entry(&key)).map_or(NOBODY, |value| Reader(&value).number()),
         };
-        Place { before, after: NOBODY, key }
+        Some(Place { before, after: NOBODY, key })
     }
 
     pub(crate) fn place_of(&self, seq: u64, tables: &dyn Tables) -> Option<Place> {
+        if self.len == 0 && self.by.is_keyed() {
+            return None;
+        }
+
         let value = tables.get(&self.place_entry(seq))?;
         let mut fields = Reader(&value);
         let [before, after] = fields.numbers();
@@ -103,7 +113,7 @@ impl Lines {
             return place.is_first();
         }
 
-        let end = self.end_for(topic, tables);
+        let Some(end) = self.end_for(topic, tables) else { return true };
         let is_first = end.is_first();
         self.append(seq, end, tables);
         self.flush(tables);

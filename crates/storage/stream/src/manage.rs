@@ -4,14 +4,15 @@ use std::time::Duration;
 
 use sinew_topic::{ADVISORY_PREFIX, OBJECT_PREFIX, Pattern, covers, is_reserved, overlaps};
 use sinew_wire::stream::{
-    Breach, ConsumerConfig, DEAD_LETTERS, Lineage, QUEUE_CONSUMER, Rejection, Replies, StreamConfig, StreamKind,
-    StreamLimit, check_name,
+    Breach, ConsumerConfig, DEAD_LETTERS, Lineage, OrderBy, QUEUE_CONSUMER, Rejection, Replies, StreamConfig,
+    StreamKind, StreamLimit, check_name,
 };
 
 use crate::common::STEP;
 use crate::consumer::{Consumer, Progress, millis};
 use crate::incarnation::MARK;
 use crate::key::{Fields, Section};
+use crate::lines::Lines;
 use crate::open;
 use crate::state::State;
 use crate::stream::{Stream, parse_patterns};
@@ -46,6 +47,7 @@ impl State {
             if self.common.is_unbounded {
                 consumer.set_delayed_aside(1);
             }
+            consumer.lines = self.common.has_order.then(|| Lines::new(OrderBy::KEYED, consumer.open.owner));
             self.edit(id).0.consumers.insert(consumer);
             self.dead_letters();
         }

@@ -1,6 +1,6 @@
 //! Starts, changes and ends a consumer's order per key.
 
-use sinew_wire::stream::{Acks, ConsumerRef, OrderBy, Rejection};
+use sinew_wire::stream::{Acks, ConsumerRef, OrderBy, Rejection, StreamKind};
 
 use crate::lines::Lines;
 use crate::open::Phase;
@@ -14,7 +14,9 @@ impl State {
     }
 
     pub(crate) fn set_order(&mut self, named: &ConsumerRef, mut by: OrderBy) -> Result<(), Rejection> {
-        if let OrderBy::Tokens(positions) = &mut by {
+        let is_queue = || self.named(&named.stream).is_ok_and(|stream| stream.config.kind == StreamKind::Queue);
+        let is_keyed = by.is_keyed() && self.common.has_order && is_queue();
+        if !is_keyed && let OrderBy::Tokens(positions) = &mut by {
             positions.sort_unstable();
             positions.dedup();
             if positions.first().is_none_or(|first| *first == 0) {
@@ -30,7 +32,9 @@ impl State {
         if consumer.tally.as_ref().is_some_and(|tally| tally.rules.acks != Acks::Each) {
             return Err(Rejection::Invalid(format!("{name} needs the ack policy explicit for an order per key")));
         }
-        if let Some(Lines { by, len: len @ 1.., .. }) = &consumer.lines {
+        // Only the line of the jobs without a key is new then, and the other lines can stay.
+        let is_widened = consumer.order().is_keyed() && by == OrderBy::Topic;
+        if !is_widened && let Some(Lines { by, len: len @ 1.., .. }) = &consumer.lines {
             return Err(Rejection::Conflict(format!(
                 "{name} is ordered by {by}, which can change only when its {len} begun or blocked messages are finished"
             )));
@@ -39,7 +43,10 @@ impl State {
         let (stream, common) = self.edit(named.stream_id);
         let tables = &mut *common.tables;
         let consumer = stream.consumers.get_mut(name).expect("was looked up above");
-        consumer.lines = (by != OrderBy::None).then(|| Lines::new(by, consumer.open.owner));
+        match &mut consumer.lines {
+            Some(lines) if is_widened => lines.by = by,
+            lines => *lines = (by != OrderBy::None).then(|| Lines::new(by, consumer.open.owner)),
+        }
         let Some(lines) = &mut consumer.lines else { return Ok(()) };
 
         // What was begun holds up its key from now on. The other messages join when a pull reaches them.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use sinew_wire::PeerId;
 use sinew_wire::entry::{Entries, Entry};
-use sinew_wire::stream::{Append, Breach, Rejection, Response, Sequence, SkipReason, Skipped};
+use sinew_wire::stream::{Append, Appended, Breach, Rejection, Response, Sequence, SkipReason, Skipped};
 
 use crate::append::Block;
 use crate::item::{ClientId, PlainRun};
@@ -100,6 +100,10 @@ impl State {
         let stored = match progress.full.contains(&(run.publisher, &run.topic)) {
             true => 0,
             false => match self.append(Append { messages, ..run.append() }, None, run.publisher, block) {
+                Ok(Appended { duplicate: true, first_seq, .. }) if self.is_on_other_topic(first_seq, &run.topic) => {
+                    let cause = format!("message {first_seq} of the stream has the same id, on another topic");
+                    return progress.skip(run, messages, Rejection::Conflict(cause));
+                }
                 Ok(appended) => appended.messages,
                 Err(cause) => return progress.skip(run, messages, cause),
             },
@@ -110,6 +114,12 @@ impl State {
             let name = self.storing(&run.topic).map(|stream| stream.config.name.clone());
             progress.skip(run, messages - stored, Rejection::Full(name.unwrap_or_default()));
         }
+    }
+
+    /// Nodes know ids by topic, so subscribers got such a duplicate, and its publisher takes it for a new message.
+    fn is_on_other_topic(&self, seq: u64, topic: &str) -> bool {
+        let first = || self.storing(topic).ok()?.index.get(seq, self.tables());
+        self.common.has_order && first().is_some_and(|first| first.label.topic != topic)
     }
 }
 

@@ -8,7 +8,7 @@ use sinew_wire::stream::{DEAD_LETTERS, Lineage, Rejection, Response, Sequence, S
 use crate::clients::Clients;
 use crate::common::{
     CODES_FORMAT, COPIES_FORMAT, Common, FILTERS_FORMAT, INCARNATIONS_FORMAT, JOBS_FORMAT, LEASES_FORMAT, MARKS_FORMAT,
-    OUTAGES_FORMAT, OWNERS_FORMAT, PLAIN_WRITES_FORMAT, REPLIES_FORMAT, RULES_FORMAT,
+    ORDER_FORMAT, OUTAGES_FORMAT, OWNERS_FORMAT, PLAIN_WRITES_FORMAT, REPLIES_FORMAT, RULES_FORMAT,
 };
 use crate::ids::Ids;
 use crate::incarnation::{Removed, incarnation};
@@ -90,6 +90,7 @@ impl State {
         self.common.excuses_outages = format >= OUTAGES_FORMAT;
         self.common.has_marks = format >= MARKS_FORMAT;
         self.common.has_codes = format >= CODES_FORMAT;
+        self.common.has_order = format >= ORDER_FORMAT;
         for stream in self.streams.values_mut().filter(|_| self.common.has_copies) {
             stream.lineage.get_or_insert_with(|| Lineage { born: self.common.now, ..Lineage::default() });
         }

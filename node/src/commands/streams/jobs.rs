@@ -62,7 +62,11 @@ pub(super) async fn order(client: &Client, of: &ConsumerName, by: Option<OrderBy
     }
 
     let json = json!({ "queue": queue, "consumer": name, "order_by": order.to_string() });
-    let alias = if order == OrderBy::Topic { " (in a queue, by key)" } else { "" };
+    let alias = match order {
+        OrderBy::Topic => " (in a queue, by key)",
+        _ if order.is_keyed() => " (by key, and jobs without a key side by side)",
+        _ => "",
+    };
     Ok(output.result(&json, format_args!("{name} of {queue}: order by {order}{alias}"))?)
 }
 

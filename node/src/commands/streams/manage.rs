@@ -257,7 +257,7 @@ async fn orders(client: &Client, stream: &str, consumers: &[ConsumerInfo]) -> Ve
 }
 
 fn order_line((info, order): (&ConsumerInfo, &Option<OrderBy>)) -> Option<String> {
-    let order = order.as_ref().filter(|order| **order != OrderBy::None)?;
+    let order = order.as_ref().filter(|order| **order != OrderBy::None && !order.is_keyed())?;
     Some(format!("order     {} by {order}\n", human::clean(&info.config.name)))
 }
 

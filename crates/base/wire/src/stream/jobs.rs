@@ -50,7 +50,7 @@ pub fn job_key(topic: &str) -> Option<&str> {
 
 /// What the messages have in common that a consumer delivers one after the other.
 ///
-/// As text it is `none`, `topic` (or `key`), or positions such as `2,3`.
+/// As text it is `none`, `topic` (or `key`), `keyed`, or positions such as `2,3`.
 ///
 /// ```no_run
 /// # use sinew_wire::stream::OrderBy;
@@ -69,6 +69,22 @@ pub enum OrderBy {
     Tokens(Vec<u8>),
 }
 
+impl OrderBy {
+    /// The order of a new queue: the key, but jobs without a key may be in progress together.
+    // Not a variant of its own, so that release 0.2.0 can read it.
+    pub const KEYED: Self = Self::Tokens(Vec::new());
+
+    /// Whether it is [`Self::KEYED`].
+    pub const fn is_keyed(&self) -> bool {
+        matches!(self, Self::Tokens(positions) if positions.is_empty())
+    }
+
+    /// Whether a message on this topic has a place in the order.
+    pub fn applies_to(&self, topic: &str) -> bool {
+        *self != Self::None && (!self.is_keyed() || job_key(topic).is_some())
+    }
+}
+
 impl FromStr for OrderBy {
     type Err = Rejection;
 
@@ -77,6 +93,7 @@ impl FromStr for OrderBy {
         let advice = "write key, topic, none, or positions of the topic's tokens from 1 on, such as 2,3";
         match text.trim().to_ascii_lowercase().as_str() {
             "none" => Ok(Self::None),
+            "keyed" => Ok(Self::KEYED),
             "key" | "topic" | "subject" => Ok(Self::Topic),
             numbers => {
                 let positions: Option<Vec<u8>> = numbers.split(',').map(position).collect();
@@ -91,6 +108,7 @@ impl fmt::Display for OrderBy {
         match self {
             Self::None => f.pad("none"),
             Self::Topic => f.pad("topic"),
+            Self::Tokens(_) if self.is_keyed() => f.pad("keyed"),
             Self::Tokens(positions) => f.pad(&positions.iter().map(u8::to_string).collect::<Vec<_>>().join(",")),
         }
     }

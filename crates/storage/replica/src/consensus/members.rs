@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
-use sinew_stream::{CODES_FORMAT, UNBOUNDED_FORMAT};
+use sinew_stream::{CODES_FORMAT, ORDER_FORMAT, UNBOUNDED_FORMAT};
 use sinew_wire::PeerId;
 
 use crate::error::{LogError, Result};
 
 /// The newest format of messages and log entries that this release knows.
-pub(crate) const FORMAT: u8 = CODES_FORMAT;
+pub(crate) const FORMAT: u8 = ORDER_FORMAT;
 
 /// The oldest format in which a leader of this release takes requests. It switches an older log to this format first,
 /// which the last release knows too. Only `sinew store upgrade` switches to a later one.

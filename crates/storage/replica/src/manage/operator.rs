@@ -312,9 +312,7 @@ async fn recover(shared: &Shared, is_forced: bool) -> Result<Recovery> {
     let answered =
         |node| node == shared.config.node || others.iter().any(|(peer, info)| peer.node == node && info.is_some());
     let silent = shared.members().placements.into_iter().filter(|it| !answered(it.node)).map(|it| it.name).collect();
-    let format =
-        others.iter().filter_map(|(_, info)| Some(info.as_ref()?.format)).fold(FORMAT, u8::min).max(SERVED_FORMAT);
-    let mode = if is_forced { RecoveryMode::Force { format } } else { RecoveryMode::Preview };
+    let mode = if is_forced { RecoveryMode::Force { format: SERVED_FORMAT } } else { RecoveryMode::Preview };
     let recovery = shared.command(|reply| Command::Recover { mode, reply }).await?;
     if recovery.done {
         locate::leader(shared).await?;

@@ -11,7 +11,7 @@ use super::node::Role;
 use super::setup::Setup;
 use super::world::World;
 use crate::consensus::files;
-use crate::consensus::members::{FORMAT, Members, Placement, Replica, SERVED_FORMAT};
+use crate::consensus::members::{Members, Placement, Replica, SERVED_FORMAT};
 use crate::manage::supervisor::FIRST_GENERATION;
 use crate::{Status, StoreRequest};
 
@@ -92,7 +92,7 @@ fn an_old_log_switches_after_a_recovery() {
         assert!(world.on(survivor, |node| node.log.status()).unwrap().format < SERVED_FORMAT);
 
         world.command(survivor, &StoreRequest::Recover { confirm: true }).unwrap();
-        assert_eq!(first_status(world).format, FORMAT);
+        assert_eq!(first_status(world).format, SERVED_FORMAT);
         world.all().into_iter().for_each(|machine| world.start(machine));
         serve_clients(world);
 

@@ -44,6 +44,7 @@ export function jobs(stream, consumer, isQueue, signal) {
     list.show(page.jobs);
     pages.show(page.next);
     if (page.jobs.length === 0) return page.next ? 'Nothing here. Go on to the next page.' : `Nothing is ${state.value || 'unfinished'}.`;
+    if (page.order_by === 'keyed') return 'One at a time per key. Jobs without a key run side by side.';
     if (page.order_by === 'topic') return `One at a time per ${isQueue ? 'key' : 'topic'}.`;
     return page.order_by !== 'none' && `One at a time per token ${page.order_by} of the topic.`;
   });

@@ -95,7 +95,8 @@ async fn add_consumer(plan: &Plan<'_>, original: &ConsumerDetails, warn: impl Fn
         topics: if filtered { filter } else { target.config.topics.clone() },
     };
     let order = source.archive.state(|state| state.order_of(source.name(), name))?;
-    let ordering = (order != OrderBy::None).then(|| Operation::Order(consumer.clone(), order));
+    // A new queue has that order by itself, if the log's format allows it.
+    let ordering = (order != OrderBy::None && !order.is_keyed()).then(|| Operation::Order(consumer.clone(), order));
 
     let start = Start::New;
     let operation = match original.rules.clone().filter(|_| !is_new_queue) {
