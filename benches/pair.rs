@@ -84,6 +84,7 @@ impl Pair {
             stamp: 0.into(),
             hops: 0,
             priority: sinew_pubsub::Priority::Normal,
+            lane: 0,
             ack: None,
             memory: self.budget.try_reserve(entries.len() + Run::OVERHEAD),
             entries,

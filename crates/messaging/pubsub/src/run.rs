@@ -518,6 +518,7 @@ pub(crate) mod testing {
             is_stored: false,
             hops: 0,
             priority: Priority::Normal,
+            lane: 1,
             stamp: 0.into(),
             ack: None,
             memory: None,

@@ -122,6 +122,7 @@ impl Client {
             stamp: 0.into(),
             hops: 0,
             priority: sinew_pubsub::Priority::Normal,
+            lane: 0,
             ack: None,
             packed: None,
             memory: self.budget.try_reserve(entries.len() + Run::OVERHEAD),
