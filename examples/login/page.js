@@ -121,7 +121,7 @@ async function main() {
   document.forms.publish.topic.value = own.replace(/>$/, 'notes');
   onSubmit(document.forms.subscribe, ({ pattern }) => follow(client, pattern));
   onSubmit(document.forms.publish, ({ topic, text, pin }) => {
-    client.publishReported(topic, text, { retain: pin === 'on' }).catch((error) => show(`Cannot publish on ${topic}: ${error.message}`));
+    client.publishReported(topic, text || undefined, { retain: pin === 'on' }).catch((error) => show(`Cannot publish on ${topic}: ${error.message}`));
   });
 
   let connections = 0;

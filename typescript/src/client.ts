@@ -179,9 +179,10 @@ export class Client extends Resource {
 
   /**
    * Lets the running handlers finish, sends what is queued, and disconnects. That ends all loops, and fails the calls
-   * that are still unanswered. It is safe at any moment. Use {@link flush} to learn of lost or denied messages.
+   * that are still unanswered. It is safe at any moment.
    *
-   * @throws SinewError, from the first call only, if a message since the last flush was not stored, or may not be.
+   * @throws SinewError, from the first call only, if a message since the last flush was denied, was not stored, or may be
+   * lost.
    */
   close(): Promise<void> {
     return this.#closing?.catch(() => undefined) ?? (this.#closing = this.#close());
@@ -199,7 +200,7 @@ export class Client extends Resource {
     this.#subscriptions.closed();
     this.#publisher.confirm();
     await connection.shutDown(now() + closeTimeout);
-    if (this.#publisher.unstored) throw this.#publisher.unstored;
+    if (this.#publisher.problem) throw this.#publisher.problem;
   }
 }
 

@@ -81,7 +81,9 @@ export function open(test, servers, options = {}) {
   const urls = [servers].flat().map((server) => server.url ?? server);
   const onWarning = (warning) => warnings.push(warning);
   const client = connect({ WebSocket, servers: urls, maxReconnectDelay: 200, onWarning, ...options });
-  test.after(() => client.close());
+
+  // Many tests lose messages on purpose.
+  test.after(() => client.close().catch((error) => assert.ok(warnings.includes(error), error)));
   return Object.assign(client, { warnings });
 }
 

@@ -199,7 +199,8 @@ describe('a view of retained values', { concurrency: true }, () => {
     await writer.publish('config.limit', 90, RETAIN);
     assert.deepEqual(await next(changes), ['updated config.limit']);
 
-    await writer.publish('config.colour', '', RETAIN);
+    await assert.rejects(writer.publish('config.limit', '', RETAIN), { code: 'invalid-argument' });
+    await writer.publish('config.colour', undefined, RETAIN);
     assert.deepEqual(await next(changes), ['removed config.colour']);
     assert.deepEqual(textsOf(config), { 'config.limit': '90' });
   });
@@ -242,7 +243,7 @@ describe('a view of retained values', { concurrency: true }, () => {
     breakDown(network);
     assert.deepEqual(await next(changes), ['incomplete']);
 
-    await Promise.all([set('changed', 'new'), set('deleted', ''), set('fresh', 'new')]);
+    await Promise.all([set('changed', 'new'), set('deleted', undefined), set('fresh', 'new')]);
     assert.equal(view.get().size, 3);
     network.isDown = false;
 

@@ -6,7 +6,7 @@ import type { Connection, Part } from '../core/connection.js';
 import type { Welcome } from '../core/dial.js';
 import type { Gate } from '../core/gate.js';
 import type { Link } from '../core/link.js';
-import { cancelled, type ErrorCode, refused, SinewError } from '../errors.js';
+import { cancelled, type ErrorCode, invalid, refused, SinewError } from '../errors.js';
 import { checkSize, encodeEntry } from '../payload.js';
 import { traced } from '../trace.js';
 import { type ControlOf, LAST_PING } from '../wire/control.js';
@@ -94,11 +94,8 @@ export class Publisher implements Part {
   /** The pings before which some messages are still on their way to a disk. */
   readonly #storing = new Set<bigint>();
 
-  /** What the next flush has to report. */
-  #problem: SinewError | undefined;
-
-  /** Why a message since the last flush was not stored, or may not be. */
-  unstored: SinewError | undefined;
+  /** What the next flush, or else the end of the client, has to report. */
+  problem: SinewError | undefined;
 
   /** The problems since the last flush, each of which is worth one warning. */
   readonly #warned = new Set<string>();
@@ -136,7 +133,7 @@ export class Publisher implements Part {
       for (const open of this.#storing) if (open <= nonce) this.#storing.delete(open);
     });
     connection.onControl('NotStored', ({ topic, refusal }) => {
-      this.#reportUnstored(refusalError(refusal, `a message on ${topic} was not stored: `));
+      this.#report(refusalError(refusal, `a message on ${topic} was not stored: `));
     });
 
     // The connection answers every ping but the last one of a node that shuts down.
@@ -161,7 +158,7 @@ export class Publisher implements Part {
     this.#confirmed = this.#published;
     this.#results.clear();
     this.#unreachable.clear();
-    if (this.#storing.size > 0) this.#reportUnstored(refusalError('store-unavailable'));
+    if (this.#storing.size > 0) this.#report(refusalError('store-unavailable'));
     this.#storing.clear();
     this.#pings.clear();
     this.#paused = [];
@@ -171,8 +168,8 @@ export class Publisher implements Part {
 
     if (unconfirmed > 0) {
       const text = `up to ${unconfirmed} published messages may be lost: ${cause.message}`;
-      this.#problem = new SinewError('connection', text, { executed: 'maybe', cause });
-      this.#connection.warn(this.#problem);
+      this.problem = new SinewError('connection', text, { executed: 'maybe', cause });
+      this.#connection.warn(this.problem);
     }
   }
 
@@ -238,7 +235,7 @@ export class Publisher implements Part {
     const patience = { until: now() + checkTimeout('timeout', timeout), signal, executed: 'maybe' } as const;
     const ping = (): bigint | undefined => {
       const { link } = this.#connection;
-      return this.#problem ? 0n : link && this.#ping(link);
+      return this.problem ? 0n : link && this.#ping(link);
     };
 
     const nonce = await this.#turn.wait(ping, patience);
@@ -246,14 +243,13 @@ export class Publisher implements Part {
     if (closed && nonce !== 0n) throw closed;
     await this.#connection.changed.wait(() => !this.#pings.has(nonce) && !this.#storing.has(nonce), patience);
 
-    const problem = this.#problem;
-    this.#problem = undefined;
-    this.unstored = undefined;
+    const problem = this.problem;
+    this.problem = undefined;
     this.#warned.clear();
     if (problem) throw problem;
   }
 
-  /** Has the node confirm the waiting publishes too, and leaves any problem to `onWarning`. */
+  /** Has the node confirm the waiting publishes too, and leaves any problem to the caller. */
   confirm(): void {
     const ping = (): boolean => {
       const { link } = this.#connection;
@@ -271,18 +267,13 @@ export class Publisher implements Part {
     });
   }
 
-  #reportUnstored(problem: SinewError): void {
-    this.unstored ??= problem;
-    this.#report(problem);
-  }
-
   /** The next flush fails with the first problem. */
   #report(problem: SinewError): void {
     if (this.#warned.size < 64 && !this.#warned.has(problem.message)) {
       this.#warned.add(problem.message);
       this.#connection.warn(problem);
     }
-    this.#problem ??= problem;
+    this.problem ??= problem;
   }
 
   #trySend({ topic, entry, flags, ttlMs, fromMs, deadlineMs }: Publication): boolean {
@@ -360,6 +351,7 @@ function prepare(
   deadlineMs: number,
 ): Publication {
   const priority = checkNumber('priority', options?.priority ?? 128, 0, 255);
+  if (options?.retain && payload === '') throw invalid("retaining '' would delete the value: pass undefined for that");
   if (priority !== 128) flags |= priority < 128 ? LOW : HIGH;
 
   return {

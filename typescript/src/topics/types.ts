@@ -21,7 +21,7 @@ export interface PublishOptions extends MessageOptions, Abortable {
   /** From 0 to 255. On a full link between nodes, those above the default of 128 go first, and those below last. */
   readonly priority?: number | undefined;
 
-  /** Keeps the message as the topic's value. An empty message clears the value. */
+  /** Keeps the message as the topic's value. The payload `undefined` deletes it, and `''` is refused. */
   readonly retain?: boolean | undefined;
 
   /** Fails with `'not-found'` if the topic has no subscriber. */
