@@ -107,8 +107,9 @@ def test_a_log_of_the_first_format_is_backed_up_over_the_network(nodes):
     assert listed(restore(nodes, nodes.home / "backup")) == listed(node)
 
 
-def test_a_local_backup_asks_its_own_node_and_needs_none(nodes):
-    node = nodes.node(listen=(f"unix://{nodes.home}/node0/sinew.sock",))
+@pytest.mark.parametrize("has_socket", [True, False])
+def test_a_local_backup_asks_its_own_node_and_needs_none(nodes, has_socket):
+    node = nodes.node(listen=(f"unix://{nodes.home}/node0/sinew.sock",) if has_socket else ())
     node.sinew("kv", "put", "config/mode", "1")
     assert not sinew(nodes.home, "store", "backup", nodes.home / "a", "--data-dir", node.directory, "--quiet").stderr
 
@@ -204,7 +205,7 @@ def test_a_backup_has_only_the_retained_values_that_its_login_may_subscribe_to(n
 
     login = Login(node, "backup", "--manage $backup --read > --read $kv.> --read $queue.> --read $dead.> --read $O.> --subscribe config.>")
     made = login.cli(f"store backup {nodes.home}/backup --json --quiet")
-    assert made.returncode == 0 and b"leaves out 2 retained values" in made.stderr
+    assert made.returncode == 3 and b"leaves out 2 retained values" in made.stderr
     assert "MQTT sessions" in json.loads(made.stdout)["left_out"]
 
     content = (nodes.home / "backup/store/0/retained").read_bytes()

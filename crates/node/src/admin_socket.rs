@@ -8,7 +8,6 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use sinew_link::Address;
 use sinew_observe::{Admin, Health, Registry, Views};
 use tokio::net::UnixListener;
 use tokio::sync::watch;
@@ -36,8 +35,7 @@ struct SocketFile(PathBuf);
 impl AdminSocket {
     /// An embedded node that stays alone writes no file.
     pub(crate) fn is_wanted(settings: &Settings) -> bool {
-        let is_embedded = settings.listeners().iter().any(|address| matches!(address, Address::Memory(_)));
-        is_embedded && !settings.mesh_listeners().is_empty()
+        settings.is_embedded() && !settings.mesh_listeners().is_empty()
     }
 
     /// `None` if the socket cannot be made, as on a read-only host. The node works without it.

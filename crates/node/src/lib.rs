@@ -94,9 +94,9 @@ mod uplinks;
 #[doc(hidden)]
 pub use admin_socket::admin_sockets;
 pub use config::{
-    ADMIN_PORT, ADMIN_TOKEN_NAME, ConfigError, IDENTITY_NAME, Invalid, KEYS, Key, Limits, Link, Loaded, Loader, Log,
-    LogFormat, MESH_PORT, Mesh, Origin, SOCKET_NAME, Secret, Settings, Trace, UseRelays, format_duration, format_size,
-    parse_duration, parse_size,
+    ADMIN_PORT, ADMIN_TOKEN_NAME, BACKUP_SOCKET_NAME, ConfigError, IDENTITY_NAME, Invalid, KEYS, Key, Limits, Link,
+    Loaded, Loader, Log, LogFormat, MESH_PORT, Mesh, Origin, SOCKET_NAME, Secret, Settings, Trace, UseRelays,
+    format_duration, format_size, parse_duration, parse_size,
 };
 pub use data_dir::StorageError;
 pub use error::StartError;

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use sinew_client::{Client, ConnectError};
-use sinew_link::{Address, ListenAddress};
+use sinew_link::{Address, ListenAddress, Listener};
 use sinew_observe::{Admin, AdminConfig, Check, Jam, Scope};
 use sinew_peers::{AccessService, PeerInfo};
 use sinew_wire::PeerId;
@@ -32,7 +32,7 @@ use crate::otlp::Otlp;
 use crate::protocols::ProtocolServer;
 use crate::retained::RetainedValues;
 use crate::uplinks::Leaves;
-use crate::{Settings, StartError, format_size, former_realms, former_store, memory, snapshots};
+use crate::{Settings, StartError, component_config, format_size, former_realms, former_store, memory, snapshots};
 
 /// A running node.
 ///
@@ -98,6 +98,10 @@ impl Node {
         let Components { handles, protocol_server, leaves, routes, retained, access, log_guard } =
             Components::start(&config, &storage.identity, access, admin_address, &mut monitoring, &mut lifetime)
                 .await?;
+
+        if let Some(listener) = bind_for_backups(&config, &storage).await {
+            let _ends_with_the_gateway = handles.gateway.serve(listener, leaves.on_leaf());
+        }
 
         let Monitoring { registry, health, readings, mut tasks, .. } = monitoring;
         let live = Live::start(&handles, &readings, &mut tasks);
@@ -314,6 +318,12 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) 
         Ok(done) => done,
         Err(failed) => std::panic::resume_unwind(failed.into_panic()),
     }
+}
+
+/// The node works without this socket, as on a file system that has none. A local backup then says that it may be stale.
+async fn bind_for_backups(config: &Settings, storage: &Storage) -> Option<Listener> {
+    let bound = Listener::bind(&config.backup_listener()?, &storage.identity, &component_config::link(config)).await;
+    bound.inspect_err(|error| info!(%error, "no socket for local backups: give them a --server")).ok()
 }
 
 async fn bind_admin(admin: Option<SocketAddr>) -> Result<Option<(SocketAddr, TcpListener)>, StartError> {

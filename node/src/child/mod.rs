@@ -5,9 +5,11 @@
 mod stderr;
 mod watchdog;
 
+use std::ffi::OsString;
 use std::io;
 use std::os::unix::process::ExitStatusExt;
 use std::process::{ExitStatus, Stdio};
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process_group, test_kill_process_group};
@@ -19,7 +21,7 @@ use tokio::time::sleep;
 use tracing::warn;
 
 use self::watchdog::{Watchdog, Watched};
-use crate::memory;
+use crate::{cli, memory};
 
 /// Largest result in bytes: the SDK's default limit.
 pub(crate) const MAX_RESULT: u64 = 64 << 20;
@@ -33,14 +35,36 @@ pub(crate) fn shell(line: &str) -> Command {
     command
 }
 
+/// A shell command for the procedure `name`.
+pub(crate) fn for_procedure(line: &str, name: &str) -> Command {
+    static OWN: LazyLock<Vec<OsString>> = LazyLock::new(|| cli::variables_of(&["serve"]));
+    let mut command = shell_without(line, &OWN);
+    command.env("SINEW_CALL_NAME", name).env_remove("TRACEPARENT");
+    command
+}
+
+/// A shell command for a job of a queue.
+pub(crate) fn for_job(line: &str) -> Command {
+    static OWN: LazyLock<Vec<OsString>> = LazyLock::new(|| cli::variables_of(&["queue", "work"]));
+    shell_without(line, &OWN)
+}
+
+/// The variables of this command's flags mean something else to the commands of a script. For example, the lease in
+/// `SINEW_TTL` would make the script's keys expire.
+fn shell_without(line: &str, variables: &[OsString]) -> Command {
+    let mut command = shell(line);
+    for variable in variables {
+        command.env_remove(variable);
+    }
+    command
+}
+
 /// A shell command whose environment describes a call of the procedure `name`.
 pub(crate) fn for_call(line: &str, name: &str, request: &Request) -> Command {
-    let mut command = shell(line);
+    let mut command = for_procedure(line, name);
     command
-        .env("SINEW_CALL_NAME", name)
         .env("SINEW_CALL_CALLER", request.caller.to_string())
-        .env("SINEW_CALL_LOGIN", request.login.as_deref().unwrap_or_default())
-        .env_remove("TRACEPARENT");
+        .env("SINEW_CALL_LOGIN", request.login.as_deref().unwrap_or_default());
 
     if let Some(context) = request.traceparent().filter(|context| context.bytes().all(|byte| byte.is_ascii_graphic())) {
         command.env("TRACEPARENT", context);
@@ -121,7 +145,7 @@ impl Child {
         let (stdin, stdout) = (self.process.stdin.take(), self.process.stdout.take());
         let (stdout, status) = tokio::select! {
             ended = async { io::Result::Ok((read_result(stdout).await?, self.wait().await?)) } => ended?,
-            never = feed(stdin, input) => match never {},
+            error = feed(stdin, input) => return Err(error),
         };
 
         self.spare();
@@ -169,13 +193,13 @@ impl Drop for Child {
     }
 }
 
-/// Writes the input and closes the pipe. The command is free not to read it.
-async fn feed(stdin: Option<ChildStdin>, input: &[u8]) -> std::convert::Infallible {
+/// Writes the input and closes the pipe. The command is free not to read it. Returns only if the input is lost.
+async fn feed(stdin: Option<ChildStdin>, input: &[u8]) -> io::Error {
     if let Some(mut stdin) = stdin
         && let Err(error) = stdin.write_all(input).await
         && error.kind() != io::ErrorKind::BrokenPipe
     {
-        warn!(%error, "the command didn't get its input");
+        return io::Error::new(error.kind(), format!("the command didn't get its input: {error}"));
     }
     std::future::pending().await
 }

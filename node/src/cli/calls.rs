@@ -117,7 +117,7 @@ With --exec a shell runs the command once per call, with the argument on standar
 exit code reaches the caller as an application error, with the command's standard error. In a realm with an access list, and \
 over an uplink, the caller gets the standard output instead, and a reference to the standard error in this provider's log. The \
 process group is killed when the call is cancelled or its deadline passes. Its environment has SINEW_CALL_NAME, SINEW_CALL_CALLER, SINEW_CALL_LOGIN, and \
-TRACEPARENT if the caller gave one.
+TRACEPARENT if the caller gave one. It lacks the variables of the flags of serve, such as SINEW_TTL.
 
 With --workers the command keeps running. For each call it reads one line, and prints and flushes one line; anything else goes \
 to standard error. A worker that ends, or whose call is cancelled, is replaced. An argument of several lines is refused.

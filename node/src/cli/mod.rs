@@ -214,6 +214,13 @@ pub(crate) fn definition() -> clap::Command {
     with_variables(Cli::command())
 }
 
+/// The variables of a command's own flags. Those of the common flags, such as `SINEW_SERVER`, are not among them.
+pub(crate) fn variables_of(path: &[&str]) -> Vec<OsString> {
+    let all = definition();
+    let command = path.iter().try_fold(&all, |command, name| command.find_subcommand(name));
+    command.into_iter().flat_map(clap::Command::get_arguments).filter_map(Arg::get_env).map(Into::into).collect()
+}
+
 /// Parses a command line, whose first word is the program's name.
 ///
 /// Building the definitions of all commands would be half of the work of one `sinew pub`. So a command that scripts run

@@ -11,7 +11,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::json;
 use sinew_client::streams::{Rejection, StreamError};
 use sinew_client::{Address, Client, Reconnect};
-use sinew_node::SOCKET_NAME;
+use sinew_node::{BACKUP_SOCKET_NAME, SOCKET_NAME};
 use sinew_replica::{BackupHead, ListVersion, receive_backup, store_directory};
 use sinew_store::{Backup, Directory, Disk, FileSystem, ReadOnly};
 use tempfile::TempDir;
@@ -183,15 +183,19 @@ fn record(access: Option<&ListVersion>, files: &Path) -> Result<()> {
 
 /// Connects to the named server, or else to the directory's node.
 async fn connect_once(data_dir: &Path, host: &HostFlags, common: &Common) -> Result<Client> {
-    let socket = std::path::absolute(data_dir.join(SOCKET_NAME))?;
+    let data_dir = &std::path::absolute(data_dir)?;
+    // A node that was killed leaves its socket behind, and may since have started with the other one.
+    let mut sockets =
+        [SOCKET_NAME, BACKUP_SOCKET_NAME].map(|name| data_dir.join(name)).into_iter().filter(|path| path.exists());
     let builder = if !common.named_servers().is_empty() {
         Target::of(common)?.builder(common, CLIENT_NAME)
-    } else if socket.exists() {
+    } else if let Some(socket) = sockets.next() {
         let joined = sinew_node::access::joined(data_dir).ok().flatten().map(|realm| realm.name().to_owned());
         let realm = joined.or_else(|| common.realm.clone()).or_else(|| configured_realm(host));
-        Target::at(Address::Unix(socket), realm).builder(common, CLIENT_NAME)
+        let builder = Target::at(Address::Unix(socket), realm).builder(common, CLIENT_NAME);
+        sockets.fold(builder, |builder, other| builder.server(Address::Unix(other).to_string()))
     } else {
-        bail!("no node listens on {}; if one is running, add its --server", socket.display());
+        bail!("no node listens on {}; if one is running, add its --server", data_dir.join(SOCKET_NAME).display());
     };
 
     Ok(builder.reconnect(Reconnect::never()).connect().await?)
@@ -294,7 +298,7 @@ fn report(dir: &Path, made: &Made, output: Output) -> Result<Code> {
 
     output.say(format_args!("left out: {}", NEVER_INCLUDED.join(", ")));
     if let Some(values) = missing_values {
-        output.say_always(format_args!("warning: the backup leaves out {values}"));
+        output.say_always(format_args!("incomplete: the backup leaves out {values}"));
     }
     if let Some(doubt) = doubt {
         output.say_always(format_args!("stale: the backup may be out of date, because {doubt}"));
@@ -303,7 +307,7 @@ fn report(dir: &Path, made: &Made, output: Output) -> Result<Code> {
         output.say("the backup shares files with the replica through hard links; copy it to another disk");
     }
     if damage.is_empty() {
-        return Ok(if doubt.is_some() { Code::TimedOut } else { Code::Ok });
+        return Ok(if doubt.is_some() || missing_values.is_some() { Code::TimedOut } else { Code::Ok });
     }
 
     damage.iter().for_each(|damage| output.error(damage));

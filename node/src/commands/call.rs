@@ -23,8 +23,15 @@ use crate::template::Template;
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(250);
 
 pub(crate) async fn run(call: Call, common: Common, output: Output) -> anyhow::Result<Code> {
-    if call.payload.is_none() && call.file.is_none() && !call.lines && payload::is_input_redirected() {
-        output.say("warning: calling with an empty argument: to read standard input instead, pass '-' as the argument");
+    if call.payload.is_none() && call.file.is_none() && !call.lines {
+        match payload::Input::look() {
+            payload::Input::Data => return Err(payload::ignored_input("argument")),
+            // Many procedures take no argument, and `ssh` and CI runners give every command such a pipe.
+            payload::Input::Open => output.say(
+                "warning: calling with an empty argument: to read standard input instead, pass '-' as the argument",
+            ),
+            payload::Input::Nothing => {}
+        }
     }
     let body = payload::read(call.payload.as_deref(), call.file.as_deref()).await?;
     let (body, headers) = (Template::new(body, call.template)?, Template::headers(&call.header, call.template)?);

@@ -4,11 +4,15 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Context, bail};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{FileType, fstat};
+use rustix::io::ioctl_fionread;
 use sinew_client::Headers;
 use sinew_protocols::json;
 pub(super) use sinew_protocols::json::{Payload, Values};
 use tokio::io::AsyncReadExt;
+
+use crate::exit::usage;
 
 /// No node or provider accepts more, so larger input is refused before it fills memory.
 pub(super) const MAX_PAYLOAD: u64 = 64 << 20;
@@ -23,10 +27,38 @@ pub(super) async fn read(text: Option<&str>, file: Option<&Path>) -> anyhow::Res
     }
 }
 
-/// Whether standard input is a pipe or a file. That of cron and of services is neither.
-pub(super) fn is_input_redirected() -> bool {
-    let kind = fstat(std::io::stdin()).map(|stat| FileType::from_raw_mode(stat.st_mode));
-    matches!(kind, Ok(FileType::Fifo | FileType::RegularFile))
+/// What standard input holds, for a command that was given no payload. It is never read unasked: that would take the
+/// input of a loop around the command, and wait for ever under `ssh`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Input {
+    /// A terminal, `/dev/null` as under cron, or an empty pipe or file that has ended.
+    Nothing,
+    /// A pipe whose writer has not written yet.
+    Open,
+    Data,
+}
+
+impl Input {
+    pub(super) fn look() -> Self {
+        let stdin = std::io::stdin();
+        let kind = fstat(&stdin).map(|stat| FileType::from_raw_mode(stat.st_mode));
+        if !matches!(kind, Ok(FileType::Fifo | FileType::RegularFile)) {
+            return Self::Nothing;
+        }
+
+        // In this order, because a writer may write and end in between.
+        let is_ready = poll(&mut [PollFd::new(&stdin, PollFlags::IN)], Some(&Timespec::default())) == Ok(1);
+        match ioctl_fionread(&stdin) {
+            Ok(0) if is_ready => Self::Nothing,
+            Ok(1..) => Self::Data,
+            _ => Self::Open,
+        }
+    }
+}
+
+/// The error for input that would be ignored. `name` is what the command calls its payload.
+pub(super) fn ignored_input(name: &str) -> anyhow::Error {
+    usage(format_args!("no {name} is given: pass '-' to read it from standard input, or '' for an empty one"))
 }
 
 async fn from_file(path: &Path) -> anyhow::Result<Vec<u8>> {

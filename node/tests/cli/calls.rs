@@ -391,3 +391,27 @@ async fn repeated_calls_go_on_at_the_next_server() -> Result<()> {
     while caller.line().await?.context("the caller has ended")? != "second" {}
     Ok(())
 }
+
+#[tokio::test]
+async fn input_that_would_be_ignored_is_refused() -> Result<()> {
+    let node = Node::start(&[]).await?;
+    let server = node.url("tls");
+    let _echo = serve(&server, "a", &[]).await?;
+
+    for command in [["pub", "a"], ["call", "a"]] {
+        let code = async |input: &[u8], is_open: bool, payload: &[&str]| {
+            let (reader, mut writer) = std::io::pipe()?;
+            std::io::Write::write_all(&mut writer, input)?;
+            let _writer = is_open.then_some(writer);
+
+            let mut line = program();
+            line.args(command).args(payload).args(["--server", &server]).stdin(reader);
+            anyhow::Ok(soon("the command", line.output()).await??.status.code())
+        };
+
+        assert_eq!(code(b"x", false, &[]).await?, Some(2), "{command:?}");
+        assert_eq!(code(b"x", false, &[""]).await?, Some(0), "{command:?}");
+        assert_eq!(code(b"", true, &[]).await?, Some(if command[0] == "call" { 0 } else { 2 }), "{command:?}");
+    }
+    Ok(())
+}

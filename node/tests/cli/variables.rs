@@ -176,3 +176,20 @@ async fn an_invalid_value_names_its_variable() -> Result<()> {
     }
     Ok(())
 }
+
+#[tokio::test]
+async fn a_script_does_not_inherit_the_variables_of_the_flags_that_started_it() -> Result<()> {
+    let (user, node) = (User::at(&Place::Host)?, Node::start(&[]).await?);
+    let server = format!("SINEW_SERVER={}", node.url("tls"));
+    let script = "echo ${SINEW_TTL:-none} ${SINEW_COUNT:-none} ${SINEW_SERVER:+server}";
+
+    let mut serve = user.command(&format!("{server} SINEW_TTL=30s SINEW_COUNT=1 sinew serve show --exec"));
+    let _serving = serve.arg(script).kill_on_drop(true).spawn()?;
+    user.until(&format!("{server} sinew call show x"), 0, "none 1 server").await?;
+
+    user.ok(&format!("{server} sinew queue push jobs x")).await?;
+    let mut work = user.command(&format!("{server} SINEW_TTL=30s SINEW_COUNT=1 sinew queue work jobs --exec"));
+    let printed = String::from_utf8(work.arg(script).output().await?.stdout)?;
+    ensure!(printed.contains("30s none server"), "{printed}");
+    Ok(())
+}

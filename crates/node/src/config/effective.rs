@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use sinew_link::{Address, DEFAULT_PORT};
 
 use super::validate::MAX_SOCKET_PATH;
-use super::{IDENTITY_NAME, MESH_PORT, Mesh, SOCKET_NAME, Settings, name};
+use super::{BACKUP_SOCKET_NAME, IDENTITY_NAME, MESH_PORT, Mesh, SOCKET_NAME, Settings, name};
 
 impl Mesh {
     /// The configured mesh listeners, or else the default ones. A node uses [`Settings::mesh_listeners`].
@@ -55,7 +55,7 @@ impl Settings {
         let host = || "127.0.0.1".to_owned();
         let mut listeners =
             vec![Address::Quic { host: host(), port: DEFAULT_PORT }, Address::Tls { host: host(), port: DEFAULT_PORT }];
-        listeners.extend(self.data_dir.as_deref().map(default_socket));
+        listeners.extend(self.data_dir.as_deref().map(|dir| socket_in(dir, SOCKET_NAME)));
         listeners
     }
 
@@ -65,6 +65,19 @@ impl Settings {
         let Mesh { listen, bootstrap, external, advertise, relay_server, .. } = &self.mesh;
         let joins_mesh = !(bootstrap.is_empty() && external.is_empty() && advertise.is_empty()) || *relay_server;
         if listen.is_none() && self.is_in_memory() && !joins_mesh { Vec::new() } else { self.mesh.listeners() }
+    }
+
+    /// Where a local backup reaches a daemon whose `listen` lacks the usual socket.
+    pub(crate) fn backup_listener(&self) -> Option<Address> {
+        let data_dir = self.data_dir.as_deref().filter(|_| !self.is_embedded())?;
+        let usual = [socket_in(data_dir, SOCKET_NAME), Address::Unix(data_dir.join(SOCKET_NAME))];
+        let has_usual = self.listeners().iter().any(|address| usual.contains(address));
+        (!has_usual).then(|| socket_in(data_dir, BACKUP_SOCKET_NAME))
+    }
+
+    /// Whether the node has clients in its own process.
+    pub(crate) fn is_embedded(&self) -> bool {
+        self.listeners().iter().any(|address| matches!(address, Address::Memory(_)))
     }
 
     /// Whether all clients are in the same process.
@@ -79,8 +92,8 @@ impl Settings {
 }
 
 /// The socket in a data directory. Its path is absolute so that clients can use the URL, unless that is too long.
-fn default_socket(data_dir: &Path) -> Address {
-    let path = data_dir.join(SOCKET_NAME);
+fn socket_in(data_dir: &Path, name: &str) -> Address {
+    let path = data_dir.join(name);
     Address::Unix(
         std::path::absolute(&path).ok().filter(|full| full.as_os_str().len() <= MAX_SOCKET_PATH).unwrap_or(path),
     )

@@ -40,6 +40,9 @@ pub const MESH_PORT: u16 = sinew_overlay::DEFAULT_PORT;
 
 /// Name of the default client socket in the data directory.
 pub const SOCKET_NAME: &str = "sinew.sock";
+/// The socket for local backups, in the data directory of a node that does not listen on [`SOCKET_NAME`].
+#[doc(hidden)]
+pub const BACKUP_SOCKET_NAME: &str = "backup.sock";
 
 /// Name of the file with the admin token in the data directory.
 pub const ADMIN_TOKEN_NAME: &str = "admin-token";

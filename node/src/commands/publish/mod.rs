@@ -103,8 +103,8 @@ async fn payloads(publish: &Publish, output: Output) -> anyhow::Result<Payloads>
         return Ok(lines.try_filter(move |line| future::ready(!(retain && line.is_empty()))).boxed());
     }
     let nothing = publish.payload.is_none() && publish.file.is_none() && !publish.clear;
-    if nothing && payload::is_input_redirected() {
-        output.say("warning: publishing an empty message: to read standard input instead, pass '-' as the payload");
+    if nothing && payload::Input::look() != payload::Input::Nothing {
+        return Err(payload::ignored_input("payload"));
     }
     let payload = payload::read(publish.payload.as_deref(), publish.file.as_deref()).await?;
     if publish.retain && !publish.clear && payload.is_empty() {

@@ -12,7 +12,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{ChildStdin, ChildStdout};
 use tracing::warn;
 
-use crate::child::{Child, Launcher, MAX_RESULT, code, shell};
+use crate::child::{Child, Launcher, MAX_RESULT, code, for_procedure};
 
 /// The workers of one procedure. Each handles one call at a time.
 pub(super) struct Workers {
@@ -40,9 +40,7 @@ impl Workers {
     }
 
     fn start_one(&self) -> io::Result<Worker> {
-        let mut command = shell(&self.command);
-        command.env("SINEW_CALL_NAME", &self.name).env_remove("TRACEPARENT");
-
+        let mut command = for_procedure(&self.command, &self.name);
         let mut child = self.launcher.start(command.stdin(Stdio::piped()).stdout(Stdio::piped()))?;
         let (stdin, stdout) = child.take_pipes();
         Ok(Worker { child, stdin, stdout: BufReader::new(stdout) })

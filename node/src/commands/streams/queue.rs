@@ -37,9 +37,6 @@ pub(crate) async fn run(command: QueueCommand, common: Common, output: Output) -
 }
 
 async fn push(client: &Client, flags: &Push, output: Output) -> Result<()> {
-    if flags.payload.is_none() && flags.file.is_none() && !flags.lines && payload::is_input_redirected() {
-        output.say("warning: adding an empty job: to read standard input instead, pass '-' as the payload");
-    }
     let jobs = match &flags.file {
         file if !flags.lines => {
             stream::iter([Ok(payload::read(flags.payload.as_deref(), file.as_deref()).await?.into())]).boxed()

@@ -13,7 +13,7 @@ use sinew_client::streams::{Attempt, JobError, Runner};
 use tokio::sync::{Notify, mpsc};
 
 use super::session::{configured, open_queue};
-use crate::child::{Child, Ended, Launcher, code, shell};
+use crate::child::{Child, Ended, Launcher, code, for_job};
 use crate::cli::Work;
 use crate::commands::signals::Signals;
 use crate::exit::usage;
@@ -108,7 +108,7 @@ impl Exec {
     }
 
     fn start(&self, job: &Attempt) -> io::Result<Child> {
-        let mut command = shell(&self.line);
+        let mut command = for_job(&self.line);
         command
             .env("SINEW_JOB_QUEUE", &self.queue)
             .env("SINEW_JOB_SEQ", job.seq().to_string())
