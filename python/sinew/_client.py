@@ -121,6 +121,7 @@ class Client(Closing):
             await self._publish(topic, payload, options)
 
     async def _publish(self, topic: str, payload: object, options: _options.PublishOptions) -> None:
+        _check_retained(payload, options)
         encoded, mark = _codec.encode(payload)
         with_trace = traced(options)
         is_untried = not with_trace and not isinstance(payload, bytes | str)
@@ -147,6 +148,7 @@ class Client(Closing):
         self, topic: str, payload: object = NOTHING, **options: Unpack[_options.PublishOptions]
     ) -> records.Report:
         """Like `publish`, and reports for how many subscribers the message was queued."""
+        _check_retained(payload, options)
         publish = _native.publish(self._native, topic, *_codec.pack(payload, traced(options)), True, None)
         return records.Report(*await self._send(publish, awaits_answer=True))
 
@@ -159,6 +161,7 @@ class Client(Closing):
         **options: Unpack[_options.PublishOptions],
     ) -> records.Report:
         """Delivers a message at least once, and reports how many subscribers have read it within the timeout."""
+        _check_retained(payload, options)
         publish = _native.publish(self._native, topic, *_codec.pack(payload, traced(options)), True, timeout)
         return records.Report(*await self._run(publish))
 
@@ -519,8 +522,14 @@ class Client(Closing):
     async def close(self) -> None:
         """Answers the open calls, sends what is queued, disconnects, and stops an embedded node.
 
-        Raises if published messages were denied or may be lost. The end of the process closes a client too.
+        Raises if published messages were denied or may be lost, as when an embedded node has never reached the realm
+        that its `bootstrap` or `invite` names. The end of the process closes a client too.
         """
+        await self._close_all()
+        if self._node is not None and (stranded := self._node._take_stranded()):
+            raise _session.stranded_error(stranded)
+
+    async def _close_all(self) -> None:
         session = self._session
         # An inherited client is the parent's to close.
         if session.is_closed or session not in _session.sessions:
@@ -534,12 +543,15 @@ class Client(Closing):
             await self._disconnect()
 
     async def shutdown(self) -> records.Closed:
-        """Like `close`, but also returns how many messages an embedded node had to discard.
+        """Like `close`, but returns how many messages an embedded node had to discard, and does not raise for those.
 
         It may be called after `close`, or after the end of a `with` block.
         """
-        await self.close()
-        return records.Closed(discarded=self._node._discarded if self._node else 0)
+        await self._close_all()
+        if self._node is None:
+            return records.Closed(discarded=0)
+        self._node._take_stranded()
+        return records.Closed(discarded=self._node._discarded)
 
     async def _finish_all(self, operations: list[_native.Operation[None]]) -> None:
         """They have all begun, so they share the time."""
@@ -570,6 +582,12 @@ class Client(Closing):
             if kind is None:
                 raise
             log.warning("while closing: %s", error)
+
+
+def _check_retained(payload: object, options: _options.PublishOptions) -> None:
+    """A text that happens to be empty must not delete a value."""
+    if options.get("retain") and isinstance(payload, str) and not payload:
+        raise InvalidArgument('retaining an empty text would delete the value of the topic: pass b"" to do that')
 
 
 def _instances(rows: list[Any]) -> list[records.Instance]:
@@ -655,5 +673,8 @@ async def connect(servers: str | Sequence[str] | None = None, **options: Unpack[
 
 @opens
 async def embedded(**options: Unpack[_options.NodeOptions]) -> Client:
-    """Starts a node in this process, and connects to it. It opens no port without `mesh`, `bootstrap` or `listen`."""
+    """Starts a node in this process, and connects to it.
+
+    It opens no port without `mesh`, `bootstrap`, `invite` or `listen`.
+    """
     return await open_embedded(ASYNCIO, options)

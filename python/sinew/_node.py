@@ -65,7 +65,7 @@ class Node:
         self.addresses = clients + others
         directory = native.data_dir()
         self._lock = None if directory is None else os.stat(os.path.join(directory, "lock"))
-        self._discarded = 0
+        self._discarded = self._stranded = 0
         self._pid = os.getpid()
         _session.nodes.add(self)
         _sigterm.close_nodes_first()
@@ -79,8 +79,15 @@ class Node:
         return self._node.peers()
 
     async def _stop(self, style: Style) -> None:
-        self._discarded += await style.run(self._node.shutdown())
+        discarded, stranded = await style.run(self._node.shutdown())
+        self._discarded += discarded
+        self._stranded += stranded
         _session.nodes.discard(self)
+
+    def _take_stranded(self) -> int:
+        """The program is told once."""
+        stranded, self._stranded = self._stranded, 0
+        return stranded
 
     def _close_inherited(self) -> None:
         """In a forked child, which would otherwise keep the data directory and the ports after the parent's end."""

@@ -15,12 +15,13 @@ from . import _native, _waiting
 from ._lazy import Module
 from ._log import forward, log, native_level
 from ._waiting import Style, block
-from .errors import Error
+from .errors import ConnectError, Error
 
 if TYPE_CHECKING:
-    from . import _hooks
+    from . import _exit_code, _hooks
     from . import options as _options
 else:
+    _exit_code = Module("._exit_code")
     _options = Module(".options")
 
 T = TypeVar("T")
@@ -87,6 +88,7 @@ sessions: set[Session] = set()
 nodes: set[Embedded] = set()
 _log: tuple[_native.Source, threading.Thread] | None = None
 _starting = threading.Lock()
+is_ended_by_signal = False
 
 
 def prepare() -> None:
@@ -114,19 +116,44 @@ def _forward_all(lines: _native.Source) -> None:
         forward(*line)
 
 
-def _all_within(seconds: float, operations: list[Callable[[], _native.Operation[T]]]) -> None:
+def stranded_error(count: int) -> ConnectError:
+    lost = "1 message or retained value is" if count == 1 else f"{count} messages or retained values are"
+    error = ConnectError(f"{lost} lost, because the embedded node has not reached its realm")
+    # Programs on this host may have got them.
+    error.executed = "maybe"
+    return error
+
+
+def _all_within(seconds: float, operations: list[Callable[[], _native.Operation[T]]]) -> Iterator[T | Error]:
     deadline = time.monotonic() + seconds
     for operation in [start() for start in operations]:
         operation.limit(max(0.0, deadline - time.monotonic()))
         try:
-            block(operation)
+            yield block(operation)
         except Error as error:
-            log.warning("at exit: %s", error)
+            yield error
+
+
+def _close_all(closing: list[Session]) -> Iterator[Error]:
+    """Yields the errors that tell of lost messages."""
+    for released in _all_within(_EXIT_SECONDS, [lock.release for session in closing for lock in list(session.locks)]):
+        if isinstance(released, Error):
+            log.warning("at exit: %s", released)
+
+    for flushed in _all_within(_EXIT_SECONDS, [session.native.close for session in closing]):
+        if isinstance(flushed, Error) and getattr(flushed, "_is_loss", True):
+            yield flushed
+
+    for counts in _all_within(_NODE_EXIT_SECONDS, [node._node.shutdown for node in list(nodes)]):
+        if isinstance(counts, Error):
+            yield counts
+        elif stranded := counts[1]:
+            yield stranded_error(stranded)
 
 
 @atexit.register
 def _at_exit() -> None:
-    """Sends what is queued, and stops the nodes. Ctrl-C ends the wait."""
+    """Sends what is queued, and stops the nodes. A loss fails the program. Ctrl-C ends the wait."""
     with contextlib.suppress(KeyboardInterrupt):
         closing = list(sessions)
         sessions.clear()
@@ -134,9 +161,10 @@ def _at_exit() -> None:
             session.is_closed = True
             for offer in list(session.offers):
                 offer._abandon()
-        _all_within(_EXIT_SECONDS, [lock.release for session in closing for lock in list(session.locks)])
-        _all_within(_EXIT_SECONDS, [session.native.close for session in closing])
-        _all_within(_NODE_EXIT_SECONDS, [node._node.shutdown for node in list(nodes)])
+        for number, loss in enumerate(_close_all(closing)):
+            log.error("at exit: %s", loss)
+            if number == 0 and not is_ended_by_signal:
+                _exit_code.fail(is_multiprocessing_child())
         if _log is not None:
             lines, thread = _log
             while line := lines.take():

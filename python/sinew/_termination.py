@@ -17,7 +17,6 @@ _POLL_SECONDS = 0.02
 _EXIT_SECONDS = 20.0
 
 _finishing: threading.Thread | None = None
-_is_exiting = False
 
 
 class Termination:
@@ -65,11 +64,10 @@ def _withdraw_all() -> None:
 
 
 def _exit() -> None:
-    global _is_exiting
     # A second SystemExit would interrupt the cleanup that the first has begun.
-    if _is_exiting:
+    if _session.is_ended_by_signal:
         return
-    _is_exiting = True
+    _session.is_ended_by_signal = True
 
     last_resort = threading.Timer(_EXIT_SECONDS, os.kill, (os.getpid(), signal.SIGTERM))
     last_resort.daemon = True

@@ -138,7 +138,7 @@ class PublishOptions(StoreOptions, total=False):
     priority: int | None
     """From 0 to 255. On a full link between nodes, those above the default of 128 go first, and those below last."""
     retain: bool
-    """Keeps the message as the topic's value. An empty one clears it."""
+    """Keeps the message as the topic's value. The payload `b""` deletes it, and the text `""` is refused."""
     require_subscribers: bool
     """Raises `NotFound` if the topic has no subscriber."""
 

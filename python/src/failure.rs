@@ -161,8 +161,8 @@ impl<E: Error + 'static> From<E> for Failure {
             failure.of_publish(error)
         } else if let Some(error) = error.downcast_ref() {
             failure.of_stream(error)
-        } else if error.is::<FlushError>() {
-            failure.uncertain()
+        } else if let Some(error) = error.downcast_ref::<FlushError>() {
+            failure.uncertain().with("_is_loss", value(*error != FlushError::Closed))
         } else if let Some(StartError::Mesh(_)) = error.downcast_ref() {
             failure.with("_is_mesh_port", value(true))
         } else {

@@ -64,7 +64,7 @@ mod _native {
         node::{Node, merged_settings, start_node},
         objects::{Objects, open_objects},
         operation::{Operation, Port},
-        process::after_fork,
+        process::{after_fork, failing_exit_handler},
         pulse::Pulse,
         receipt::{Receipt, store},
         runner::{Attempt, Runner, start_runner},

@@ -110,19 +110,19 @@ impl Node {
         Ok(sigterm::close_first(self.running.get()?)?)
     }
 
-    /// Gives the number of messages that the node has discarded.
+    /// Gives the numbers of discarded and of stranded messages.
     fn shutdown(&self) -> PyResult<Operation> {
         let postponed = sigterm::postpone();
         let node = self.running.get()?.lock().take();
         let limit = self.close_limit;
         Operation::detached(async move {
-            let discarded = match (node, limit) {
-                (Some(node), Some(limit)) => node.close_within(limit).await.discarded,
-                (Some(node), None) => node.close().await.discarded,
-                (None, _) => 0,
+            let closed = match (node, limit) {
+                (Some(node), Some(limit)) => Some(node.close_within(limit).await),
+                (Some(node), None) => Some(node.close().await),
+                (None, _) => None,
             };
             drop(postponed);
-            Ok(value(discarded))
+            Ok(value(closed.map_or((0, 0), |closed| (closed.discarded, closed.stranded))))
         })
     }
 }

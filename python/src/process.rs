@@ -1,5 +1,6 @@
 //! The runtime of this process, and what becomes of it in a forked child.
 
+use std::ffi::{c_int, c_void};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -89,4 +90,17 @@ impl<T> Drop for Owned<T> {
             self.value = None;
         }
     }
+}
+
+/// The address of a handler for glibc's `on_exit`, which turns the exit code 0 into 1. It runs after the interpreter has
+/// ended, so it cannot be written in Python.
+#[pyfunction]
+pub(crate) fn failing_exit_handler() -> usize {
+    extern "C" fn fail(code: c_int, _argument: *mut c_void) {
+        // glibc allows a nested `exit`, which runs the remaining handlers.
+        if code == 0 {
+            std::process::exit(1);
+        }
+    }
+    fail as extern "C" fn(c_int, *mut c_void) as usize
 }

@@ -110,10 +110,6 @@ def test_a_node_that_cannot_save_its_list_warns(join_file, meeting_point):
         wait_until(lambda: "cannot save its" in subprocess.run(doctor, capture_output=True, text=True).stdout)
 
 
-def test_an_invite_without_a_mesh_warns(join_file):
-    assert "add mesh=True" in run(f"sinew.blocking.embedded(invite='{join_file}').close()").stderr
-
-
 def test_an_invite_may_be_utf16(join_file, meeting_point):
     invite = pathlib.Path(join_file).read_text().encode("utf-16")
     with sinew.blocking.embedded(mesh=meeting_point, invite=invite) as client:
@@ -179,5 +175,5 @@ def test_a_program_whose_device_is_revoked_gets_denied(meeting_point, join_file)
                 operation("a")
             assert type(raised.value) is sinew.Denied
 
-        with pytest.raises(sinew.ConnectError):
+        with pytest.raises(sinew.Denied, match="expelled"):
             laptop.close()

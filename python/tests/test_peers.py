@@ -74,8 +74,7 @@ def test_a_script_that_cannot_reach_its_realm_starts_and_learns_what_was_lost(me
     options = {"bootstrap": meeting_point, "connect_timeout": 0.5, "settings": {"store.expected": False}}
     with sinew.blocking.embedded(mesh="127.0.0.1:0", **options) as client:
         assert not client.publish_acked("news", "x").complete
-
-    assert client.shutdown().discarded == 1
+        assert client.shutdown().discarded == 1
 
 
 def test_a_retained_value_that_no_node_has_confirmed_counts_as_discarded(start, meeting_point):

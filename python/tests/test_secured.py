@@ -101,6 +101,17 @@ def test_one_command_expels_all_programs_of_a_device(hosts):
         assert printed(phone.python(SWITCH, invite=invite)) == "house True 1"
 
 
+def test_an_invite_alone_joins_the_realm(hosts):
+    desk, pc, laptop, _ = hosts
+    Operator(desk)
+    member(pc, invite="house.join")
+    script = """
+        with sinew.blocking.embedded(**eval(sys.argv[1])) as client:
+            print(client.publish_acked("lamps", "off").delivered)
+    """
+    assert printed(laptop.python(script, invite="house.join")) == "1"
+
+
 def test_no_way_of_meeting_admits_a_node_without_a_valid_invite(hosts):
     desk, pc, other, _ = hosts
     operator = Operator(desk)
@@ -120,7 +131,8 @@ def test_no_way_of_meeting_admits_a_node_without_a_valid_invite(hosts):
 
         assert all("no valid access list" in printed(process) for process in invited)
         assert not any(pathlib.Path(state, "access.toml").exists() for state in states)
-        assert printed(stranger) == "peers: 0 delivered: 0"
+        result, _, error = printed(stranger).partition("\n")
+        assert (result, "has not reached its realm" in error) == ("peers: 0 delivered: 0", "bootstrap" in way)
         wait_until(lambda: peers(first) == 0)
         assert printed(host.python(SWITCH, invite=valid, data_dir=f"{number}-valid", **way)) == "house True 1"
 

@@ -36,14 +36,15 @@ def test_the_command_sets_lists_and_removes(nodes):
         (["--cron=61 * * * *"], "minute, hour"),
         (["--cron=0 0 30 2 *"], "no day matches"),
         (["--cron=@daily", "--time-zone=Berlin"], "Europe/Berlin"),
+        (["--cron=*/90 * * * *"], "larger than its field"),
+        (["--cron=0 */36 * * *"], "larger than its field"),
         (["x" * 50_000, "--every=1h"], "49152 bytes"),
         ([], "--every"),
     ]:
         refused = node.sinew("queue", "schedule", "q", "a", *flags, check=False)
         assert refused.returncode != 0 and cause in refused.stderr.decode()
 
-    for pattern, warns in [("*/90 * * * *", True), ("0 */36 * * *", True), ("*/60 */24 * * *", False)]:
-        assert (b"larger than its field" in node.sinew("queue", "schedule", "q", "b", "--cron", pattern).stderr) == warns
+    node.sinew("queue", "schedule", "q", "b", "--cron", "*/60 */24 * * *")
     node.sinew("queue", "unschedule", "q", "b")
 
     assert [(row["payload"], row["next"]) for row in run(node, "queue", "schedules")] == [("new", first["next"])]

@@ -71,6 +71,7 @@ impl Client {
                 compression: false,
                 connect_timeout: Duration::from_secs(5),
                 close_timeout: Duration::from_secs(5),
+                close_store_timeout: None,
                 stream_timeout: Duration::from_secs(10),
                 reads_count_silence: true,
                 reconnect: Reconnect::default(),
@@ -263,13 +264,16 @@ impl Builder {
     /// that you set is for the whole request.
     pub const fn stream_timeout(mut self, limit: Duration) -> Self {
         self.config.reads_count_silence = false;
-        self.default_stream_timeout(limit)
+        self.config.stream_timeout = limit;
+        self
     }
 
-    /// Changes the default of [`Builder::stream_timeout`], for the `sinew` command.
+    /// Changes the default of [`Builder::stream_timeout`], for the `sinew` command. [`Client::close`] waits no longer
+    /// for the store either.
     #[doc(hidden)]
     pub const fn default_stream_timeout(mut self, limit: Duration) -> Self {
         self.config.stream_timeout = limit;
+        self.config.close_store_timeout = Some(limit);
         self
     }
 

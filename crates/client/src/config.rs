@@ -21,6 +21,8 @@ pub(crate) struct Config {
     pub(crate) compression: bool,
     pub(crate) connect_timeout: Duration,
     pub(crate) close_timeout: Duration,
+    /// How long `close` waits for the store, if that is less than `close_timeout`.
+    pub(crate) close_store_timeout: Option<Duration>,
     pub(crate) stream_timeout: Duration,
     /// `stream_timeout` is a default, which the arriving bytes of a read extend.
     pub(crate) reads_count_silence: bool,

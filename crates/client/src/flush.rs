@@ -92,8 +92,8 @@ impl Shared {
         // Blocked senders must see that the client is closed.
         self.wake_senders();
 
-        let Some(ping) = ping? else { return Ok(()) };
-        match self.wait_for_pong(ping, self.config.close_timeout).await {
+        let Some(ping) = ping? else { return self.with(State::take_refusal) };
+        match self.wait_for_pong(ping, self.config.close_store_timeout.unwrap_or(self.config.close_timeout)).await {
             // The node has closed first, as in a drain, and nothing was left to confirm.
             Err(FlushError::Disconnected { unconfirmed: 0 }) => self.with(State::take_refusal),
             flushed => flushed,
@@ -168,7 +168,10 @@ impl Shared {
             if !self.clock.timeout_at(deadline_in(store_limit), wait_for(&self.pong, is_stored)).await.unwrap_or(false)
             {
                 // A refusal is certain, and so matters more.
-                self.with(State::take_refusal)?;
+                self.with(|state| {
+                    state.store_waits.is_unanswered = false;
+                    state.take_refusal()
+                })?;
                 return Err(FlushError::Unconfirmed(begun.elapsed().min(store_limit)));
             }
         }
@@ -191,7 +194,10 @@ impl State {
     fn begin_close(&mut self) -> Result<Option<Ping>, FlushError> {
         let lost = self.lost.take();
         match self.phase {
-            LinkPhase::Closing | LinkPhase::Closed => return Err(FlushError::Closed),
+            LinkPhase::Closing | LinkPhase::Closed => {
+                let closed = lost.map_or(FlushError::Closed, |unconfirmed| FlushError::Disconnected { unconfirmed });
+                return Err(self.end_error(closed, |_| FlushError::Denied));
+            }
             LinkPhase::Down => self.phase = LinkPhase::Closed,
             LinkPhase::Up => {
                 self.phase = LinkPhase::Closing;

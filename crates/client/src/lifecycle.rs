@@ -103,6 +103,7 @@ impl Shared {
             state.calls.abandon();
             state.serving.abandon();
             state.streams.detach();
+            state.store_waits.end_link();
             state.leases.values().for_each(|lease| lease.end_link());
             state.views.values().for_each(|view| view.update(|copy| copy.suspend(clock::now())));
             let unconfirmed = std::mem::take(&mut state.confirmations).unconfirmed();

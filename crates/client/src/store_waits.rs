@@ -11,8 +11,12 @@ pub(crate) struct StoreWaits {
     /// The nonce of the last ping that had to wait for the store, and of the last that the store has answered.
     storing: u64,
     stored: u64,
+    /// What `storing` was when the last link ended.
+    abandoned: u64,
     /// The first refusal since the last flush.
     refusal: Option<RefusedRun>,
+    /// A link has ended before the store's answer, and no flush has reported that.
+    pub(crate) is_unanswered: bool,
     logged: Vec<String>,
 }
 
@@ -23,6 +27,12 @@ impl StoreWaits {
 
     pub(crate) fn end(&mut self, nonce: u64) {
         self.stored = self.stored.max(nonce);
+    }
+
+    /// The next link does not bring the answers of this one.
+    pub(crate) fn end_link(&mut self) {
+        self.is_unanswered |= self.stored.max(self.abandoned) < self.storing;
+        self.abandoned = self.storing;
     }
 
     /// Whether messages before this ping are on their way to a disk. Call it after the pong.
@@ -43,6 +53,7 @@ impl StoreWaits {
 
     pub(crate) fn take_refusal(&mut self) -> Option<RefusedRun> {
         self.logged.clear();
-        self.refusal.take()
+        let unanswered = std::mem::take(&mut self.is_unanswered).then_some(RefusedRun::StoreUnavailable);
+        self.refusal.take().or(unanswered)
     }
 }

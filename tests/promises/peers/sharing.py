@@ -49,7 +49,7 @@ class Sharing:
         return {}
 
     async def set_value(self, state: str | None) -> dict[str, Any]:
-        await self.client.publish(SETTINGS + self.host, state or "", retain=True)
+        await self.client.publish(SETTINGS + self.host, state or b"", retain=True)
         await self.client.flush()
         return {}
 

@@ -264,7 +264,8 @@ pub enum FlushError {
     #[error("the client is closed")]
     Closed,
     /// The node has dropped messages since the last flush, because the client may not publish on their topic. It has
-    /// processed all others. [`Client::last_denial`](crate::Client::last_denial) gives the reason.
+    /// processed all others. Or access control has closed the client.
+    /// [`Client::last_denial`](crate::Client::last_denial) gives the reason.
     #[error("messages were dropped: the access list does not allow publishing on their topic")]
     Denied,
 }

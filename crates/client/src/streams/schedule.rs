@@ -147,6 +147,13 @@ impl Scheduling {
     }
 
     fn timing(&self) -> Result<Timing, Rejection> {
+        if let Some(step) = self.cron.as_deref().and_then(oversized_step) {
+            return Err(BadSchedule::Timing.because(format_args!(
+                "the step in {step} is larger than its field, so it would match only once in that field; for such an \
+                 interval use `every`"
+            )));
+        }
+
         match (self.every, self.cron.clone(), self.time_zone.as_deref()) {
             (Some(interval), None, None) => Ok(Timing::Every(long_millis(interval))),
             (Some(_), None, Some(_)) => Err(BadSchedule::Timing.because("a time zone goes only with cron")),
@@ -168,21 +175,13 @@ impl IntoFuture for Scheduling {
             schedule.payload = entry.payload.to_vec();
             schedule.check()?;
 
-            if let Some(step) = self.cron.as_deref().and_then(oversized_step) {
-                tracing::warn!(
-                    schedule = self.name,
-                    "the step in {step} is larger than its field of the cron expression, so it matches only once in \
-                     that field; for such an interval use `every`"
-                );
-            }
-
             let operation = Operation::Schedule { stream: self.queue, name: self.name, schedule: Some(schedule) };
             self.draft.client.shared().execute(operation).await
         })
     }
 }
 
-/// A step such as `*/90` in the minutes, which is valid but means once an hour.
+/// A step such as `*/90` in the minutes, which cron takes for once an hour.
 fn oversized_step(pattern: &str) -> Option<&str> {
     // From the weekday back to the second, which is optional.
     const VALUES: [u64; 6] = [7, 12, 31, 24, 60, 60];

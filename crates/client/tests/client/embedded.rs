@@ -88,6 +88,30 @@ async fn a_node_that_has_not_reached_its_realm_does_not_take_unknown_for_none() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn messages_and_unsaved_values_are_stranded_if_the_named_realm_was_never_met() {
+    let stranded = async |has_seed: bool, has_data_dir: bool| {
+        let dir = tempfile::tempdir().expect("a directory");
+        let Program { node, client } = Program::start(|settings| {
+            settings.mesh.listen = Some(vec!["/ip4/127.0.0.1/tcp/0".to_owned()]);
+            settings.mesh.bootstrap = if has_seed { dead_seed() } else { Vec::new() };
+            settings.data_dir = has_data_dir.then(|| dir.path().to_owned());
+            settings.store_expected = Some(false);
+        })
+        .await;
+
+        let _own = client.subscribe("state").await.expect("subscribes");
+        for topic in ["state", "alarm"] {
+            client.message(topic).payload("on").retain().publish().await.expect("is published");
+        }
+        client.publish("news", "lost").await.expect("is published");
+        client.close().await.expect("closes");
+        node.close().await.stranded
+    };
+
+    assert_eq!(tokio::join!(stranded(true, false), stranded(true, true), stranded(false, false)), (3, 1, 0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_is_alone_by_design_reports_as_complete() {
     let alone = Program::meeting_at(unused_port()).await;
 

@@ -295,6 +295,7 @@ impl Inbound {
                 self.count(0, now);
                 warn!(node = %self.remote.node().short(), messages, "another node dropped messages for this one, on too many topics to list");
                 self.remote.count_unattributed(messages);
+                PubSub(Arc::clone(&self.hub)).report_gap(|_| true);
                 Ok(())
             }
             MeshControl::MissedBy { pattern, group, messages, known } => {

@@ -103,7 +103,7 @@ pub use persistent::spread::state::Replicas;
 pub use persistent::unwritten::UnwrittenValues;
 pub use publisher::{Publisher, Submission};
 pub use reach::NodeInterest;
-pub use realm_interest::LostNode;
+pub use realm_interest::{EarlyMessages, LostNode};
 pub use retained::view::RetainedView;
 pub use roll_call::{Attendance, RollCall};
 pub use run::{Block, Origin, Priority, Run, Slice};

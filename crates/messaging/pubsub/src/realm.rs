@@ -15,7 +15,7 @@ use crate::inbox::Place;
 use crate::node::Remote;
 use crate::overlooked::{Overlooked, is_of_clients};
 use crate::reach::NodeInterest;
-use crate::realm_interest::LostNode;
+use crate::realm_interest::{EarlyMessages, LostNode};
 use crate::route::Interested;
 use crate::shard::Shard;
 use crate::shortfall::RealmInterest;
@@ -51,7 +51,12 @@ impl PubSub {
 
     /// How many messages of clients have reached nobody before this node had met its realm.
     pub fn unheard_while_joining(&self) -> u64 {
-        self.0.realm.unheard()
+        self.early_messages().unheard
+    }
+
+    /// What clients have published before this node had met its realm.
+    pub fn early_messages(&self) -> EarlyMessages {
+        self.0.realm.early()
     }
 
     /// The other nodes, including those that are away.

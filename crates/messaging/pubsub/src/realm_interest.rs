@@ -1,9 +1,10 @@
 //! How much this node knows of the subscriptions in its realm, and what that means for a publisher's report.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU8, Ordering};
 
 use arc_swap::ArcSwap;
+use parking_lot::Mutex;
 use sinew_topic::Pattern;
 use sinew_wire::PeerId;
 
@@ -30,13 +31,23 @@ impl LostNode {
     }
 }
 
+/// What clients have published while their node had not met its realm.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct EarlyMessages {
+    /// The messages that have reached nobody.
+    pub unheard: u64,
+    /// The retained messages.
+    pub retained: u64,
+    /// The messages that are counted in both.
+    pub unheard_retained: u64,
+}
+
 /// The current [`RealmInterest`], for the publishers.
 #[derive(Debug, Default)]
 pub(crate) struct RealmKnowledge {
     interest: AtomicU8,
     lost: ArcSwap<Vec<LostNode>>,
-    /// The clients' messages that reached nobody while the realm's subscriptions were not known.
-    unheard: AtomicU64,
+    early: Mutex<EarlyMessages>,
 }
 
 impl RealmKnowledge {
@@ -65,13 +76,20 @@ impl RealmKnowledge {
         lost.iter().filter(|node| node.may_miss(route)).count()
     }
 
-    pub(crate) fn unheard(&self) -> u64 {
-        self.unheard.load(Ordering::Relaxed)
+    pub(crate) fn early(&self) -> EarlyMessages {
+        *self.early.lock()
     }
 
-    pub(crate) fn count_unheard(&self, messages: u32) {
-        if self.interest() != RealmInterest::Known {
-            self.unheard.fetch_add(messages.into(), Ordering::Relaxed);
+    #[inline]
+    pub(crate) fn count_early(&self, messages: u32, is_unheard: bool, is_retained: bool) {
+        if !(is_unheard || is_retained) || self.interest() == RealmInterest::Known {
+            return;
         }
+
+        let count = |applies| if applies { u64::from(messages) } else { 0 };
+        let mut early = self.early.lock();
+        early.unheard += count(is_unheard);
+        early.retained += count(is_retained);
+        early.unheard_retained += count(is_unheard && is_retained);
     }
 }

@@ -40,12 +40,6 @@ impl AccessSetup {
             return Err(Invalid { key: "realm", problem }.into());
         }
         settings.realm = joined.to_owned();
-        if settings.mesh.listen.is_none() && settings.mesh_listeners().is_empty() {
-            tracing::warn!(
-                realm = joined,
-                "this node has an invite, but is in no mesh and stays alone: add mesh=True in Python, or set mesh.meet"
-            );
-        }
 
         let control = AccessControl::closed(&file.invite, &settings.node_name(), identity.peer_id());
         let control = control.trusting(settings.trust_loopback, settings.open);

@@ -7,7 +7,7 @@ use super::{Mesh, Settings};
 
 impl Settings {
     /// With `mesh.meet`, an embedded node opens the ports that other nodes need. They are on loopback, unless the node
-    /// is open or has an invite.
+    /// is open or has an invite. An invite implies `mesh.meet`.
     pub(crate) fn with_meeting_defaults(mut self) -> Self {
         // An embedded node that joins through the default port of its own host has always shared that port.
         let default_port = Mesh::default().listeners();
@@ -20,12 +20,18 @@ impl Settings {
             return self;
         }
 
-        if !self.meet || self.mesh.listen.is_some() {
+        if self.mesh.listen.is_some() {
+            return self;
+        }
+
+        // An invite shows that a realm exists. With a public listener, the node has the defaults of a daemon for that.
+        let is_embedded = self.is_embedded();
+        self.meet |= is_embedded && self.has_invite() && self.listeners().iter().all(Address::is_loopback);
+        if !self.meet {
             return self;
         }
 
         // A daemon that has joined a realm keeps its own defaults, which share its ports for clients.
-        let is_embedded = self.listeners().iter().any(|address| matches!(address, Address::Memory(_)));
         if !is_embedded && self.with_joined_defaults().mesh.listen.is_some() {
             return self;
         }

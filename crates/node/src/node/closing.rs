@@ -4,6 +4,8 @@ use std::pin::pin;
 use std::time::Duration;
 
 use sinew_connection::clock;
+use sinew_peers::Standing;
+use sinew_pubsub::EarlyMessages;
 use tokio::time::timeout;
 use tracing::{info, warn};
 
@@ -47,7 +49,12 @@ pub struct Closed {
     /// It counts a message once for each node that has not confirmed it, and once if it still waited for the store. It
     /// includes the messages for nodes that are still unreachable, and those that reached nobody because this node
     /// had not met its realm yet. A retained value that no other node has confirmed counts even without subscribers.
+    /// An uplink that still has messages for its hub counts as one.
     pub discarded: u64,
+    /// Those of the discarded messages and retained values that the realm never had a chance to get: the node has
+    /// bootstrap addresses or an invite with hosts, and has not met its realm. Values that are saved in the data
+    /// directory don't count, because the next run passes them on. A script should fail unless this is 0.
+    pub stranded: u64,
     /// Clients disconnected at the drain timeout with messages still queued.
     pub cut: usize,
 }
@@ -165,7 +172,7 @@ impl Node {
         );
         self.handles.realm.finish_calls(left(Step::Calls)).await;
         let cut = self.handles.gateway.drain(left(Step::Clients)).await;
-        tokio::join!(
+        let (is_uplink_empty, ()) = tokio::join!(
             self.leaves.drain(left(Step::Clients)),
             self.handles.realm.report_departures(left(Step::Clients).min(GOODBYES)),
         );
@@ -177,7 +184,7 @@ impl Node {
         }
         self.handles.log.wait_for_others(left(Step::Clients)).await;
         let _late = timeout(replicated_log::DRAIN_STEP, self.handles.streams.store_queued()).await;
-        let never_sent = self.never_sent();
+        let (never_sent, plain) = self.never_sent();
         let _late = timeout(replicated_log::DRAIN_STEP, self.handles.log.stop()).await;
 
         // Links close after the clients, whose last messages may still be on their way to other nodes.
@@ -190,8 +197,10 @@ impl Node {
         if undelivered > 0 {
             warn!(messages = undelivered, "the node stops with messages that other nodes have not confirmed");
         }
+        let values = self.lacks_named_realm().then(|| self.values_only_here());
         let _late = timeout(longest_left().max(GOODBYES), self.handles.realm.leave()).await;
-        self.retained.save().await;
+        let are_saved = self.retained.save().await;
+        let stranded = values.map_or(0, |values| if are_saved { plain } else { plain + values });
 
         // Traces go last, to include the deliveries made during the drain.
         #[cfg(feature = "otlp")]
@@ -201,7 +210,28 @@ impl Node {
         if cut > 0 {
             warn!(cut, "the drain timed out with messages still queued for clients");
         }
-        Closed { discarded: never_sent + undelivered, cut }
+        let discarded = never_sent + undelivered + u64::from(!is_uplink_empty);
+        Closed { discarded: discarded.max(stranded), stranded, cut }
+    }
+
+    /// Whether the node was told where its realm is, and has not met it.
+    fn lacks_named_realm(&self) -> bool {
+        self.handles.realm.others.as_ref().is_some_and(|others| {
+            let is_told = !others.overlay.status().bootstrap.is_empty() || others.access.invitation.hosts().count > 0;
+            is_told && others.mesh.standing() != Standing::Met
+        })
+    }
+
+    /// For a node that has not met its realm. Other offline programs have copies of its values, and the last of them
+    /// answers for all.
+    fn values_only_here(&self) -> u64 {
+        let pubsub = &self.handles.pubsub;
+        let own = pubsub.early_messages().retained;
+        if self.peers().is_empty() {
+            own.max(pubsub.retained_stats().values as u64)
+        } else {
+            own.min(pubsub.retained_at_risk() as u64)
+        }
     }
 
     /// Waits for the store for up to `usual`, and for up to `longest` while other nodes may still answer for it.
@@ -224,15 +254,21 @@ impl Node {
         }
     }
 
-    /// The messages that still wait for the store, and those that came before the node knew of any subscribers.
-    fn never_sent(&self) -> u64 {
-        let unheard = self.handles.pubsub.unheard_while_joining();
+    /// The messages that still wait for the store, and those that came before the node knew of any subscribers. The
+    /// second count leaves out the early messages that live on as retained values.
+    fn never_sent(&self) -> (u64, u64) {
+        let EarlyMessages { unheard, retained, unheard_retained } = self.handles.pubsub.early_messages();
         if unheard > 0 {
             warn!(messages = unheard, "messages have reached nobody, because this node had not met its realm yet");
         }
 
         // A node that does not know the streams keeps every message for the store, so these are the same messages.
         let intake = self.handles.pubsub.intake();
-        if intake.is_in_doubt() { unheard.max(intake.messages()) } else { unheard + intake.messages() }
+        let (waiting, plain) = (intake.messages(), unheard - unheard_retained);
+        if intake.is_in_doubt() {
+            (unheard.max(waiting), plain.max(waiting.saturating_sub(retained)))
+        } else {
+            (unheard + waiting, plain + waiting)
+        }
     }
 }

@@ -41,16 +41,19 @@ pub(crate) struct RetainedValues {
     pubsub: PubSub,
     /// `None` without a data directory.
     saver: Option<Arc<Saver>>,
+    /// Whether the values of SDK clients are persistent.
+    includes_sdk: bool,
     tasks: JoinSet<()>,
 }
 
 impl RetainedValues {
     /// Loads the saved values. Call it before clients or other nodes can connect.
     pub(crate) async fn load(config: &Settings, pubsub: &PubSub) -> Result<Self, StorageError> {
-        if config.persists_retained() {
+        let includes_sdk = config.persists_retained();
+        if includes_sdk {
             pubsub.persist_sdk_values();
         }
-        let mut values = Self { pubsub: pubsub.clone(), saver: None, tasks: JoinSet::new() };
+        let mut values = Self { pubsub: pubsub.clone(), saver: None, includes_sdk, tasks: JoinSet::new() };
         if let Some(data_dir) = config.data_dir.clone() {
             let path = data_dir.join(file::NAME);
             let pubsub = pubsub.clone();
@@ -96,11 +99,10 @@ impl RetainedValues {
         let _goes_on_with_the_links = tokio::time::timeout(limit, confirmed).await;
     }
 
-    /// Saves the last changes, at the end of a drain.
-    pub(crate) async fn save(&self) {
-        if let Some(saver) = &self.saver {
-            Arc::clone(saver).save().await;
-        }
+    /// Saves the last changes, at the end of a drain. Returns whether the values of SDK clients are on disk.
+    pub(crate) async fn save(&self) -> bool {
+        let Some(saver) = &self.saver else { return false };
+        Arc::clone(saver).save().await.is_some() && self.includes_sdk
     }
 
     fn export(&self, readings: &Readings) {
@@ -169,7 +171,7 @@ impl Saver {
             tokio::time::sleep(pause).await;
             // A node without persistent values needs no blocking thread.
             if pubsub.retained_stats().changes > 0 {
-                pause = Arc::clone(&self).save().await;
+                pause = Arc::clone(&self).save().await.unwrap_or(SWEEP);
             }
         }
     }
@@ -182,8 +184,8 @@ impl Saver {
         }
     }
 
-    /// Returns the pause before the next save.
-    async fn save(self: Arc<Self>) -> Duration {
+    /// Returns the pause before the next save, or `None` if this one has failed.
+    async fn save(self: Arc<Self>) -> Option<Duration> {
         let saving = spawn_blocking(move || {
             let mut file = self.file.lock();
             self.recent.lock().begin_save();
@@ -192,10 +194,8 @@ impl Saver {
                 warn!(file = %file.path.display(), %error, "could not save the retained values");
             })
         });
-        match saving.await {
-            Ok(Ok(bytes)) => Duration::from_secs(bytes / WRITE_RATE).clamp(MIN_PAUSE, MAX_PAUSE),
-            _ => SWEEP,
-        }
+        let bytes = saving.await.ok()?.ok()?;
+        Some(Duration::from_secs(bytes / WRITE_RATE).clamp(MIN_PAUSE, MAX_PAUSE))
     }
 }
 

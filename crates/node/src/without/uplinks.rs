@@ -57,7 +57,9 @@ impl Leaves {
 
     pub(crate) async fn hand_over(&self, _: Duration) {}
 
-    pub(crate) async fn drain(&self, _: Duration) {}
+    pub(crate) async fn drain(&self, _: Duration) -> bool {
+        true
+    }
 
     pub(crate) fn stop(&self) {}
 }

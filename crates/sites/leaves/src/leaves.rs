@@ -145,14 +145,17 @@ impl Leaves {
         }
     }
 
-    /// Empties and closes the uplink, within `limit`. The gateway's drain does the same for the leaves.
-    pub async fn drain(&self, limit: Duration) {
+    /// Empties and closes the uplink, within `limit`. The gateway's drain does the same for the leaves. Returns `false`
+    /// if the time was too short.
+    pub async fn drain(&self, limit: Duration) -> bool {
         self.draining.cancel();
-        if tokio::time::timeout(limit, self.dialling.wait()).await.is_err() {
+        let is_empty = tokio::time::timeout(limit, self.dialling.wait()).await.is_ok();
+        if !is_empty {
             tracing::warn!("the drain timed out with messages still queued for the hub");
         }
         self.roster.close().await;
         self.stop();
+        is_empty
     }
 
     /// Ends all links at once.

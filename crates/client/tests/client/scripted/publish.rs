@@ -1,7 +1,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use sinew_client::{FlushError, Limit, PublishError, Refusal, RefusedRun};
+use sinew_client::{ConnectionEvent, FlushError, Limit, PublishError, Refusal, RefusedRun};
 use sinew_wire::publish::Flags;
 use sinew_wire::{Control, Headers, PublishResult, Timing, Welcome};
 
@@ -366,4 +366,22 @@ async fn compression_packs_what_gains_by_it() {
     assert_eq!(packed.messages[0].payload, vec![b'x'; 10_000]);
     let plain = peer.next_publish().await;
     assert!(!plain.flags.contains(Flags::PACKED));
+}
+
+#[tokio::test]
+async fn close_reports_what_the_store_had_refused_or_not_answered_when_the_link_ended() {
+    let refused = Control::NotStored { topic: "a".to_owned(), refusal: RefusedRun::RetainedFull };
+    for (news, refusal) in
+        [(refused, RefusedRun::RetainedFull), (Control::Storing { nonce: 1 }, RefusedRun::StoreUnavailable)]
+    {
+        let mut node = Node::on_unix().await;
+        let (client, mut peer) = node.connected().await;
+        let mut events = client.events();
+        peer.send(news).await;
+        drop((peer, node));
+
+        let is_lost = |event| matches!(event, Some(ConnectionEvent::Disconnected { .. }));
+        soon("the end of the link", async { while !is_lost(events.next().await) {} }).await;
+        assert_eq!(client.close().await, Err(FlushError::NotStored(refusal)));
+    }
 }

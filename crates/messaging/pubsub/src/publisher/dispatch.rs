@@ -126,8 +126,9 @@ impl Publisher {
             Sender::Client(_) if !self.is_node_itself => {
                 let is_heard = route.matched() > 0;
                 for_each_topic(&route, messages, routed, |topic, messages| topic.counts.add(messages, is_heard));
-                if !is_heard && (route.stored.is_none() || self.hub.intake.is_in_doubt()) && !require_subscribers {
-                    self.hub.realm.count_unheard(messages - duplicates);
+                if is_heard || !require_subscribers {
+                    let is_unheard = !is_heard && (route.stored.is_none() || self.hub.intake.is_in_doubt());
+                    self.hub.realm.count_early(messages - duplicates, is_unheard, retain);
                 }
                 self.hub.sightings.note(slices, now);
                 self.hub.shared.metrics.published.inc_by(u64::from(messages));
