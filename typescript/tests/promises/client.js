@@ -53,4 +53,8 @@ async function perform([id, operation, ...parameters]) {
 }
 
 for await (const line of createInterface(process.stdin)) void perform(JSON.parse(line));
-await client.close();
+
+// A message that is lost now belongs to an operation that has no result.
+await client.close().catch((error) => {
+  if (!(error instanceof SinewError)) throw error;
+});
