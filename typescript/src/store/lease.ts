@@ -95,7 +95,8 @@ export class Lease {
     const head = { type: 'Jobs', consumer: this.consumer, state: 'running', from: 0, max: 0 } as const;
     return this.#session.ask('Jobs', head, {}).then(
       // A new queue's order has no tokens, and leaves out the jobs without a key.
-      ({ order }) => (order.type === 'Tokens' && order.positions.length === 0 ? key !== undefined : order.type !== 'None'),
+      ({ order }) =>
+        order.type === 'Tokens' && order.positions.length === 0 ? key !== undefined : order.type !== 'None',
       () => true,
     );
   }

@@ -9,6 +9,7 @@ mod filters;
 mod formats;
 mod imports;
 mod jobs;
+mod keyed;
 mod large;
 mod latest;
 mod leases;

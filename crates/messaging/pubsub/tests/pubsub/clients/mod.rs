@@ -2,6 +2,7 @@
 
 mod access;
 mod demand;
+mod flushes;
 mod intervals;
 mod large;
 mod mixed;
