@@ -81,6 +81,7 @@ impl Pair {
             suspended_ms: 0,
             retained: false,
             is_stored: false,
+            reaches_offline: false,
             stamp: 0.into(),
             hops: 0,
             priority: sinew_pubsub::Priority::Normal,

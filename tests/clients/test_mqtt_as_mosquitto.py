@@ -46,7 +46,7 @@ def test_a_persistent_member_leaves_its_queue_to_the_others(mesh: Mesh, mqtt: An
     other.subscribe(f"$share/g/{name}")
     mesh[other_node].settle()
     stuck.crash()
-    assert other.payloads(19) == [str(number) for number in range(1, 20)]
+    assert sorted(map(int, other.payloads(20))) == list(range(20))
 
 
 def test_an_offline_session_keeps_qos_0_in_order_through_a_restart(nodes: Nodes, mqtt: Any) -> None:

@@ -78,7 +78,7 @@ def test_a_full_queue_is_filled_after_a_restart_without_what_has_expired(nodes, 
     assert session(mqtt, node, "exact").payloads(21) == ["lasting", *payloads]
 
 
-def test_a_subscription_at_qos_2_gets_no_replay_of_qos_2(nodes, mqtt):
+def test_a_replay_keeps_qos_2(nodes, mqtt):
     node = nodes.node(SMALL_QUEUE)
     node.sinew("stream", "create", "cmd")
     leave(mqtt, node, "cmd/#", qos=2)
@@ -87,9 +87,10 @@ def test_a_subscription_at_qos_2_gets_no_replay_of_qos_2(nodes, mqtt):
     payloads = publish(publisher, 5)
 
     device = session(mqtt, node)
-    messages = [device.next() for _ in payloads]
-    assert [(message.payload.decode(), message.qos) for message in messages] == [(payload, 1) for payload in payloads]
-    assert notes(messages[0]) == {"Sinew-Missed": "1"}
+    # Paho passes a message of QoS 2 on only after its PUBREL.
+    messages = sorted((device.next() for _ in range(6)), key=lambda message: message.qos)
+    assert [(message.payload.decode(), message.qos) for message in messages] == [*((payload, 1) for payload in payloads), ("dropped", 2)]
+    assert not any(map(notes, messages))
 
 
 @pytest.mark.parametrize("has_login", [False, True])

@@ -1,5 +1,7 @@
 //! Scripted stories with clients that move between nodes.
 
+mod reports;
+
 use crate::plan::Plan;
 use crate::realm::Realm;
 use crate::rules::presence::confirmed_withdrawals;

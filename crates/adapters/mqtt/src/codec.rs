@@ -159,6 +159,12 @@ impl MqttCodec {
         self.outbound.go_offline(!self.session_expiry.is_zero());
     }
 
+    /// Gives the unacknowledged QoS 1 messages of shared subscriptions to other members. Unless the session `is_ending`,
+    /// it keeps those whose group has no connected member. Call it while the client is offline.
+    pub fn hand_over(&mut self, is_ending: bool, session: &mut impl Session) {
+        self.outbound.hand_over(is_ending, session);
+    }
+
     /// How long the session outlives its connection. It becomes zero when the node ends one of its subscriptions.
     pub const fn session_expiry(&self) -> Duration {
         self.session_expiry

@@ -93,6 +93,8 @@ pub(crate) struct Stored {
     properties: Box<[u8]>,
     payload: Box<[u8]>,
     memory: Reservation,
+    /// Only at QoS 0 in an offline queue.
+    expendable: Option<Reservation>,
 }
 
 impl Stored {
@@ -102,6 +104,7 @@ impl Stored {
         let bytes = size_of::<Self>() + topic.len() + size_of_val(subscription_ids) + properties.len() + payload.len();
         Some(Arc::new(Self {
             memory: budget.try_reserve(bytes)?,
+            expendable: None,
             mark,
             topic: topic.into(),
             qos,
@@ -113,6 +116,20 @@ impl Stored {
             properties: properties.into(),
             payload: payload.into(),
         }))
+    }
+
+    /// A copy for an offline session, within the memory that [`offline_room`] leaves to its QoS.
+    pub(crate) fn offline(message: &Message<'_>, budget: &Arc<Budget>) -> Option<Arc<Self>> {
+        let mut copy = (offline_room(message.qos, budget) > 0).then(|| Self::new(message, budget))??;
+        if let Some(new) = Arc::get_mut(&mut copy).filter(|new| new.is_fire()) {
+            new.expendable = Some(budget.expendable().try_reserve(new.bytes())?);
+        }
+        Some(copy)
+    }
+
+    /// Whether it is delivered at QoS 0.
+    pub(crate) fn is_fire(&self) -> bool {
+        self.qos == Qos::Zero
     }
 
     pub(crate) const fn bytes(&self) -> usize {
@@ -134,6 +151,14 @@ impl Stored {
             payload,
         }
     }
+}
+
+/// The memory that is left for offline sessions' messages of a QoS. QoS 1 and 2 leave half of the queue memory to the
+/// connected clients. QoS 0 has a share of its own, so that it keeps the others out of no session.
+pub(crate) fn offline_room(qos: Qos, budget: &Budget) -> usize {
+    let expendable = budget.expendable();
+    let room = (budget.free() + expendable.used()).saturating_sub(budget.limit() / 2);
+    if qos == Qos::Zero { room.min(expendable.free()) } else { room }
 }
 
 /// Writes the PUBLISH packets of one connection.

@@ -241,6 +241,9 @@ impl<C: Codec> Driver<'_, C> {
             self.swap_output();
         }
         let has_more = self.session.deliver_to(self.codec, self.connection, now);
+        if let Some(wait) = self.codec.before_output() {
+            wait.await;
+        }
         let written = match self.connection.output.is_empty() {
             true => Poll::Ready(Ok(())),
             false => poll_fn(|cx| Poll::Ready(self.connection.poll_flush(cx))).await,

@@ -1,5 +1,5 @@
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 
 /// A memory limit shared by many queues and threads. It only counts bytes and does not allocate them.
 #[derive(Debug)]
@@ -7,12 +7,19 @@ pub struct Budget {
     limit: usize,
     used: AtomicUsize,
     refused: AtomicU64,
+    expendable: OnceLock<Arc<Self>>,
 }
 
 impl Budget {
     /// A budget of `limit` bytes.
     pub const fn new(limit: usize) -> Self {
-        Self { limit, used: AtomicUsize::new(0), refused: AtomicU64::new(0) }
+        Self { limit, used: AtomicUsize::new(0), refused: AtomicU64::new(0), expendable: OnceLock::new() }
+    }
+
+    /// A second limit, of an eighth of this one, for what is kept only as long as it keeps nothing else out. Such bytes
+    /// are reserved from both budgets.
+    pub fn expendable(&self) -> &Arc<Self> {
+        self.expendable.get_or_init(|| Arc::new(Self::new(self.limit / 8)))
     }
 
     /// Reserves bytes until the reservation is dropped, or `None` when they would exceed the limit.

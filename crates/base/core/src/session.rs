@@ -7,6 +7,8 @@
 //! A [`Codec`] knows the bytes of one protocol and does no I/O. A [`Session`] applies the node's limits and the client's
 //! permissions, and is the same for every protocol. All names here are in Sinew's form.
 
+use std::num::NonZeroU64;
+use std::pin::Pin;
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
@@ -122,6 +124,25 @@ pub trait Session {
         self.count_dropped(messages as u64);
     }
 
+    /// Keeps a message of the item being written out of its publisher's report of deliveries, because the offline codec
+    /// has not queued it.
+    fn not_queued(&mut self, _why: NotQueued) {}
+
+    /// Keeps the message with this index in the item being written, which is for a queue group, until the client has
+    /// acknowledged it. Returns a ticket for [`Self::release_share`] or [`Self::hand_over`].
+    fn keep_share(&mut self, _index: usize) -> Option<NonZeroU64> {
+        None
+    }
+
+    /// Forgets a kept message, which the client has acknowledged.
+    fn release_share(&mut self, _ticket: NonZeroU64) {}
+
+    /// Gives a kept message to another member of its group. Unless the session `is_ending`, that must be a connected
+    /// member. Returns whether the message has left this session.
+    fn hand_over(&mut self, _ticket: NonZeroU64, _is_ending: bool) -> bool {
+        false
+    }
+
     /// Counts messages that the codec could not pass on to its client.
     fn count_dropped(&mut self, messages: u64);
 
@@ -129,6 +150,15 @@ pub trait Session {
     fn write_payload(&mut self, payload: &[u8], output: &mut BytesMut) {
         output.extend_from_slice(payload);
     }
+}
+
+/// Why an offline session has not queued a message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NotQueued {
+    /// It queues no such messages, so it is not one of their subscribers.
+    Unwanted,
+    /// It has no room.
+    Full,
 }
 
 /// Consecutive messages on one topic, for a client.
@@ -148,8 +178,8 @@ pub struct Messages<'a> {
     pub retained: bool,
     /// They were stored before they were published.
     pub durable: bool,
-    /// Their publisher is told that they were queued for this client.
-    pub reported: bool,
+    /// An offline session queues them even at level fire.
+    pub reaches_offline: bool,
     /// When this node got them.
     pub received: Option<Instant>,
     /// When their time to live ends.
@@ -236,6 +266,11 @@ pub trait Codec {
 
     /// Ends that wait. Without `is_known`, a node may still not know them.
     fn realm_answered(&mut self, _is_known: bool) {}
+
+    /// What must end before the output so far is written, if anything. It is cancel safe.
+    fn before_output(&mut self) -> Option<Pin<Box<dyn Future<Output = ()> + Send + '_>>> {
+        None
+    }
 
     /// Encodes an item.
     fn write(&mut self, item: Item<'_>, session: &mut impl Session, output: &mut BytesMut, now: Instant);

@@ -24,6 +24,10 @@ pub const MAX_GROUPS: usize = 32;
 /// Maximum encoded size of the group names.
 pub(crate) const MAX_GROUPS_LEN: usize = MAX_GROUPS * (1 + MAX_GROUP);
 
+/// The bit of [`ForwardHeader::hops`] which says that offline MQTT sessions queue the run at any level. The flags have no
+/// room for it. Only a node with [`crate::Features::RELEASE_0_3_0`] gets it.
+pub const REACHES_OFFLINE: u8 = 1 << 7;
+
 /// The bit of the flags that announces [`ForwardHeader::stamp`].
 const STAMPED: u8 = 1 << 7;
 
@@ -128,7 +132,7 @@ impl GroupList {
 pub struct ForwardHeader<'a> {
     /// Properties.
     pub flags: Flags,
-    /// How often the run was forwarded before.
+    /// How often the run was forwarded before, and [`REACHES_OFFLINE`].
     pub hops: u8,
     /// Topic, not yet validated as a name.
     pub topic: &'a str,

@@ -54,6 +54,8 @@ pub struct ClientState {
     pub(crate) is_far: AtomicBool,
     /// Set if its subscriptions are the [captures](crate::stored::capture) of a stream.
     pub(crate) capture: OnceLock<Acknowledge>,
+    /// Its tag, if it is a [roamer](crate::interest::roamers).
+    pub(crate) roams_as: OnceLock<u64>,
 }
 
 impl ClientState {
@@ -76,6 +78,7 @@ impl ClientState {
             has_push_consumers: AtomicBool::new(false),
             is_far: AtomicBool::new(false),
             capture: OnceLock::new(),
+            roams_as: OnceLock::new(),
         })
     }
 
@@ -196,7 +199,7 @@ impl ClientState {
     }
 
     /// Registers `messages` deliveries for confirmation. Returns the token that the client must send back.
-    fn expect_ack(&self, ack: &Arc<Ack>, messages: u64, now: Instant) -> u64 {
+    pub(crate) fn expect_ack(&self, ack: &Arc<Ack>, messages: u64, now: Instant) -> u64 {
         let pending = PendingAck { ack: Arc::clone(ack), expected: messages, share: None };
         self.pending_acks.lock().open(pending, now)
     }

@@ -14,6 +14,8 @@ pub(crate) enum Fact {
     Watched,
     /// All direct ones have the policy `latest`.
     Latest,
+    /// Some are [roamers](crate::interest::roamers). The value has their names.
+    Roamers,
     /// One is a [capture](crate::stored::capture).
     Stored,
     /// The pattern is an [inbox](crate::inbox) of this owner. It is announced in place of the pattern.
@@ -26,6 +28,7 @@ impl Fact {
         let name = match self {
             Self::Watched => format!("$watched.{pattern}"),
             Self::Latest => format!("$latest.{pattern}"),
+            Self::Roamers => format!("$roamers.{pattern}"),
             Self::Stored => format!("$stored.{pattern}"),
             Self::Claim(owner) => format!("$inbox.{:x}.{}", owner.0, pattern.as_str().split_once('.')?.1),
         };
@@ -37,6 +40,7 @@ impl Fact {
         let (fact, pattern) = match announced.as_str().split_once('.')? {
             ("$watched", pattern) => (Self::Watched, Pattern::parse(pattern)),
             ("$latest", pattern) => (Self::Latest, Pattern::parse(pattern)),
+            ("$roamers", pattern) => (Self::Roamers, Pattern::parse(pattern)),
             ("$stored", pattern) => (Self::Stored, Pattern::parse(pattern)),
             ("$inbox", claim) => {
                 let (owner, rest) = claim.split_once('.')?;
@@ -49,10 +53,11 @@ impl Fact {
 }
 
 #[test]
-fn each_fact_has_the_name_of_release_0_2_0() {
+fn each_fact_keeps_its_name() {
     for (fact, pattern, name) in [
         (Fact::Watched, "a.*", "$watched.a.*"),
         (Fact::Latest, ">", "$latest.>"),
+        (Fact::Roamers, "a.>", "$roamers.a.>"),
         (Fact::Stored, "$kv.a.>", "$stored.$kv.a.>"),
         (Fact::Claim(Owner(0xab)), "_INBOX.x.*", "$inbox.ab.x.*"),
     ] {

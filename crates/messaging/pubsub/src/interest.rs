@@ -1,5 +1,8 @@
 //! Sums up the local subscriptions by pattern, for the other nodes.
 
+pub(crate) mod awaited;
+pub(crate) mod roamers;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,6 +17,8 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
 use crate::facts::Fact;
+use crate::interest::awaited::{Awaited, HERE};
+use crate::interest::roamers::Roamers;
 use crate::marks::Marks;
 use crate::reach::NodeInterest;
 use crate::stored::capture::{Acknowledge, Mark};
@@ -32,6 +37,7 @@ pub struct InterestFeed {
     state: Mutex<State>,
     changed: Notify,
     version: AtomicU64,
+    pub(crate) awaited: Awaited,
 }
 
 #[derive(Debug, Default)]
@@ -44,6 +50,7 @@ struct State {
     due: Option<Instant>,
     watched: Marks,
     latest: Marks,
+    roaming: Marks,
 }
 
 /// Kept while the pattern has subscriptions, and until its removal is announced.
@@ -63,6 +70,7 @@ struct PatternEntry {
     /// How many of the direct subscriptions have an interval, in all and by interval.
     thinning: u32,
     intervals: BTreeMap<Interval, u32>,
+    roamers: Roamers,
 }
 
 #[derive(Debug, Default)]
@@ -97,6 +105,21 @@ impl PatternEntry {
             self.responders = self.responders.saturating_add_signed(change);
         } else if subscription.is_watcher() {
             self.watchers = self.watchers.saturating_add_signed(change);
+        }
+    }
+
+    fn list(&mut self, subscription: &Subscription) {
+        if let Some(client) = subscription.client.roams_as.get() {
+            subscription.is_listed.store(true, Ordering::Relaxed);
+            self.roamers.add(*client, subscription.group().map(|group| &**group));
+        }
+    }
+
+    fn unlist(&mut self, subscription: &Subscription, is_sent_away: bool) {
+        if let Some(client) = subscription.client.roams_as.get()
+            && subscription.is_listed.swap(false, Ordering::Relaxed)
+        {
+            self.roamers.remove(*client, subscription.group().map(|group| &**group), is_sent_away);
         }
     }
 
@@ -143,7 +166,7 @@ impl InterestFeed {
     /// Reverted changes are skipped, so a short or empty result does not mean that the feed is empty.
     pub fn take(&self, max: usize) -> Vec<(Pattern, Option<NodeInterest>)> {
         let mut state = self.state.lock();
-        let State { patterns, dirty, watched, latest, .. } = &mut *state;
+        let State { patterns, dirty, watched, latest, roaming, .. } = &mut *state;
         let taken: Vec<Pattern> = dirty.iter().take(max).cloned().collect();
         let mut announced = Vec::with_capacity(taken.len());
         for pattern in taken {
@@ -163,9 +186,19 @@ impl InterestFeed {
             if entry.watchers > 0 && entry.responders == 0 {
                 watched.add(Fact::Watched, &pattern, &mut announced);
             }
+
+            // A roamer must count at every moment: through the mark when it leaves, and through the pattern when it is back.
+            let has_departed = entry.roamers.has_departed;
+            let mut roamers = entry.roamers.take_change();
+            if let Some(value) = roamers.take_if(|_| has_departed) {
+                roaming.set(Fact::Roamers, &pattern, value, &mut announced);
+            }
             if now != entry.announced {
                 entry.announced.clone_from(&now);
                 announced.push((pattern.clone(), now));
+            }
+            if let Some(value) = roamers {
+                roaming.set(Fact::Roamers, &pattern, value, &mut announced);
             }
             if has_ended || entry.responders > 0 {
                 watched.remove(Fact::Watched, &pattern, &mut announced);
@@ -177,6 +210,13 @@ impl InterestFeed {
         }
         if dirty.is_empty() && dirty.capacity() > 1024 {
             dirty.shrink_to_fit();
+        }
+        drop(state);
+
+        for (name, value) in &announced {
+            if let Some((Fact::Roamers, pattern)) = Fact::read(name) {
+                self.awaited.set_mark(HERE, &pattern, value.as_ref());
+            }
         }
         announced
     }
@@ -198,18 +238,29 @@ impl InterestFeed {
     }
 
     pub(crate) fn add(&self, subscription: &Subscription) {
-        self.count(subscription, 1, |entry, blocking| match subscription.group() {
-            Some(group) => entry.groups.entry(Arc::clone(group)).or_default().all += 1,
-            None => {
-                entry.direct += 1;
-                entry.recount(Interval::ZERO, subscription.every());
-                entry.blocking += u32::from(blocking);
-                entry.capture = subscription.client.capture.get().copied().or(entry.capture);
+        self.count(subscription, 1, |entry, blocking| {
+            entry.list(subscription);
+            match subscription.group() {
+                Some(group) => entry.groups.entry(Arc::clone(group)).or_default().all += 1,
+                None => {
+                    entry.direct += 1;
+                    entry.recount(Interval::ZERO, subscription.every());
+                    entry.blocking += u32::from(blocking);
+                    entry.capture = subscription.client.capture.get().copied().or(entry.capture);
+                }
             }
         });
     }
 
+    /// Says that a subscription's client is no longer here. One that `is_sent_away` counts until it is back on any node.
+    pub(crate) fn unlist(&self, subscription: &Subscription, is_sent_away: bool) {
+        if subscription.is_listed.load(Ordering::Relaxed) {
+            self.change(subscription, |entry, _| entry.unlist(subscription, is_sent_away));
+        }
+    }
+
     pub(crate) fn remove(&self, subscription: &Subscription) {
+        self.unlist(subscription, false);
         self.count(subscription, -1, |entry, blocking| match subscription.group() {
             Some(group) => {
                 if let Some(members) = entry.groups.get_mut(group) {

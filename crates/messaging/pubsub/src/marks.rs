@@ -21,18 +21,25 @@ pub(crate) struct Marks(BTreeSet<(usize, Pattern)>);
 
 impl Marks {
     pub(crate) fn add(&mut self, fact: Fact, pattern: &Pattern, out: &mut Vec<Announcement>) {
-        let key = (pattern.as_str().len(), pattern.clone());
-        if self.0.contains(&key) {
-            return;
+        if !self.0.contains(&(pattern.as_str().len(), pattern.clone())) {
+            self.set(fact, pattern, NodeInterest { direct: 1, ..NodeInterest::default() }, out);
+        }
+    }
+
+    /// Adds or changes a mark that has a value. An empty value removes it.
+    pub(crate) fn set(&mut self, fact: Fact, pattern: &Pattern, value: NodeInterest, out: &mut Vec<Announcement>) {
+        if value.is_empty() {
+            return self.remove(fact, pattern, out);
         }
 
-        if self.0.len() >= MAX_MARKS {
+        let key = (pattern.as_str().len(), pattern.clone());
+        if self.0.len() >= MAX_MARKS && !self.0.contains(&key) {
             let Some((_, longest)) = self.0.last().filter(|longest| longest.0 > key.0).cloned() else { return };
             self.remove(fact, &longest, out);
         }
 
         self.0.insert(key);
-        out.extend(fact.name(pattern).map(|name| (name, Some(NodeInterest { direct: 1, ..NodeInterest::default() }))));
+        out.extend(fact.name(pattern).map(|name| (name, Some(value))));
     }
 
     pub(crate) fn remove(&mut self, fact: Fact, pattern: &Pattern, out: &mut Vec<Announcement>) {

@@ -28,7 +28,7 @@ use sinew_core::{Batch, Limits, Overgranted};
 use sinew_observe::DropReason;
 use sinew_topic::Pattern;
 use sinew_wire::piece::PieceHeader;
-use sinew_wire::{MeshControl, PeerId, encode_mesh};
+use sinew_wire::{Features, MeshControl, PeerId, encode_mesh};
 use tokio::sync::Notify;
 
 use crate::confirm::{PendingAck, PendingAcks};
@@ -69,6 +69,8 @@ pub struct Remote {
     known: AtomicU64,
     /// Set by the first link.
     pub(crate) has_linked: AtomicBool,
+    /// Whether it has [`Features::RELEASE_0_3_0`].
+    is_current_release: AtomicBool,
     state: Mutex<State>,
     /// Its patterns, with their keys in the shards. `None` after the node was removed.
     pub(crate) interests: Mutex<Option<HashMap<Pattern, u64>>>,
@@ -147,6 +149,7 @@ impl Remote {
             away: AtomicBool::new(false),
             known: AtomicU64::new(0),
             has_linked: AtomicBool::new(false),
+            is_current_release: AtomicBool::new(false),
             state: Mutex::new(state),
             interests: Mutex::new(Some(HashMap::new())),
             has_lost_interest: AtomicBool::new(false),
@@ -154,6 +157,11 @@ impl Remote {
             throttles: Mutex::default(),
             has_throttles: AtomicBool::new(false),
         }
+    }
+
+    /// Says what the node supports. Call it before its first link.
+    pub fn set_features(&self, features: Features) {
+        self.is_current_release.store(features.contains(Features::RELEASE_0_3_0), Ordering::Relaxed);
     }
 
     /// The node's id.
@@ -528,7 +536,9 @@ impl Source for Remote {
                 popped |= self.refill(state, &up, now, room, batch.capacity);
             }
             match state.in_flight.write_next() {
-                Some(Sent::Run(item, token)) => encode_forward(item, *token, now, batch),
+                Some(Sent::Run(item, token)) => {
+                    encode_forward(item, *token, self.is_current_release.load(Ordering::Relaxed), now, batch);
+                }
                 Some(Sent::Piece(header, data)) => {
                     header.encode(data.len(), batch.head());
                     batch.body(data.len(), |out| out.extend_from_slice(data), || data.clone());

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use sinew_connection::WriteBatch;
 use sinew_core::{Batch, Limits, Overgranted, Policy, Queue};
 use sinew_topic::Topic;
+use sinew_wire::forward::REACHES_OFFLINE;
 use sinew_wire::forward::{Flags, ForwardHeader};
 use sinew_wire::piece::PieceHeader;
 use sinew_wire::{Features, MeshControl, ttl};
@@ -366,7 +367,13 @@ impl InFlight {
 }
 
 /// Writes a forward frame. The node returns `token` with the result; 0 asks for no result.
-pub(crate) fn encode_forward(item: &Forwarded, token: u64, now: Instant, batch: &mut WriteBatch) {
+pub(crate) fn encode_forward(
+    item: &Forwarded,
+    token: u64,
+    is_current_release: bool,
+    now: Instant,
+    batch: &mut WriteBatch,
+) {
     let slice = &item.slice;
     let run = slice.run();
     let packed = slice.packed();
@@ -397,9 +404,10 @@ pub(crate) fn encode_forward(item: &Forwarded, token: u64, now: Instant, batch: 
     let may_stamp = item.to.direct > 0 && !slice.is_foreign();
     slice.write_expiry(Features::OURS, now, batch);
 
+    let hops = if slice.is_foreign() { run.hops.saturating_add(1).min(!REACHES_OFFLINE) } else { 0 };
     let header = ForwardHeader {
         flags,
-        hops: if slice.is_foreign() { run.hops.saturating_add(1) } else { 0 },
+        hops: if run.reaches_offline && is_current_release { hops | REACHES_OFFLINE } else { hops },
         topic: slice.topic_field(),
         messages: slice.messages() as u32,
         first_seq: slice.first_seq(),

@@ -23,6 +23,7 @@ use bytes::Bytes;
 use sinew_core::Reservation;
 use sinew_topic::{NameError, Topic};
 use sinew_wire::entry::Summary;
+use sinew_wire::forward::REACHES_OFFLINE;
 use sinew_wire::{Features, Refusal};
 use tokio::sync::Notify;
 
@@ -250,13 +251,20 @@ impl Publisher {
     }
 
     /// Delivers a run, or queues it behind a blocked one.
-    pub fn submit(&mut self, submission: Submission, now: Instant) {
+    pub fn submit(&mut self, mut submission: Submission, now: Instant) {
+        // Of the clients with a shared queue, only those of HTTP see reports.
+        let is_native = matches!(&self.sender, Sender::Client(client) if client.queue.is_none() || self.shows_reports);
+        submission.run.reaches_offline = is_native && !self.is_node_itself;
         self.submit_to(submission, Audience::Realm, 0, now);
     }
 
     /// As [`Publisher::submit`], for a part of the route. `token` identifies the result to the forwarding node.
     pub(crate) fn submit_to(&mut self, submission: Submission, audience: Audience, token: u64, now: Instant) {
-        let Submission { run, wants, deadline, retain, require_subscribers } = submission;
+        let Submission { mut run, wants, deadline, retain, require_subscribers } = submission;
+        // A forwarded run has this mark in its hops.
+        run.reaches_offline |= run.hops & REACHES_OFFLINE != 0;
+        run.hops &= !REACHES_OFFLINE;
+
         let deadline = wants.and_then(|_| now.checked_add(deadline)).unwrap_or(now);
         let mut work = PendingRun { run, wants, deadline, retain, require_subscribers, audience, token };
         if !self.is_blocked() {

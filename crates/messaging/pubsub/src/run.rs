@@ -10,6 +10,7 @@ use bytes::Bytes;
 use sinew_connection::{WriteBatch, clock};
 use sinew_core::{Batch, Budget, Reservation};
 use sinew_topic::{Topic, TopicList};
+use sinew_wire::stream::DURABLE_INSTANCE;
 use sinew_wire::{Control, Features, PeerId, Refusal, Timing, encode_control, entry, pack, publish, ttl};
 
 use crate::config::RunLimits;
@@ -88,6 +89,8 @@ pub struct Run {
     pub retained: bool,
     /// Whether its publisher's session writes it to its stream, so that the intake must not.
     pub is_stored: bool,
+    /// Whether offline MQTT sessions queue it at any level. They do unless a NATS or MQTT client has published it.
+    pub reaches_offline: bool,
     /// How many nodes have passed it on between the publisher's node and this one.
     pub hops: u8,
     /// The class of its priority, which only the publisher's node knows.
@@ -131,6 +134,7 @@ impl Run {
             suspended_ms: clock::known_suspended_ms(),
             retained: false,
             is_stored: false,
+            reaches_offline: false,
             hops: 0,
             priority: Priority::Normal,
             lane: origin.instance as u32,
@@ -328,8 +332,16 @@ impl Slice {
     }
 
     /// Whether it was published at level acked.
-    pub(crate) fn is_acked(&self) -> bool {
+    pub fn is_acked(&self) -> bool {
         self.run.ack.as_ref().is_some_and(|ack| ack.wants == Wants::Confirmed)
+    }
+
+    /// Whether it has the level fire, with or without a report. Plain NATS messages and MQTT's QoS 0 have that level too.
+    #[inline]
+    pub(crate) fn is_fire(&self) -> bool {
+        let run = &self.run;
+        let is_unconfirmed = run.ack.as_ref().is_none_or(|ack| ack.wants == Wants::Queued && run.reaches_offline);
+        is_unconfirmed && run.origin.instance != DURABLE_INSTANCE && !run.retained
     }
 
     pub(crate) fn is_expired(&self, now: Instant) -> bool {
@@ -516,6 +528,7 @@ pub(crate) mod testing {
             suspended_ms: 0,
             retained: false,
             is_stored: false,
+            reaches_offline: false,
             hops: 0,
             priority: Priority::Normal,
             lane: 1,

@@ -9,10 +9,11 @@ use sinew_core::{Batch, Limits};
 use sinew_wire::Features;
 
 use crate::client::ClientState;
+use crate::confirm::Outcome;
 use crate::hub::PubSub;
 use crate::run::{Run, Slice};
 use crate::shared_queue::SharedQueue;
-use crate::shared_queue::item::Queued;
+use crate::shared_queue::item::{Popped, Queued};
 use crate::stored::capture::Acknowledge;
 use crate::subscriber::Lagging;
 use crate::subscription::Subscription;
@@ -83,9 +84,12 @@ impl SessionQueue {
     }
 
     fn take(&self, max: Limits, reads_lists: bool, now: Instant) -> Option<Queued> {
-        let mut item = self.queue.pop(max, reads_lists, &self.client.permit, now)?;
+        let Popped { queued: mut item, awaits_reader } = self.queue.pop(max, reads_lists, &self.client.permit, now)?;
         if let Queued::Messages { slice, confirm, .. } = &mut item {
-            *confirm = self.client.token_for(slice, now);
+            *confirm = match slice.reported().filter(|_| awaits_reader) {
+                Some(ack) => Some(self.client.expect_ack(ack, slice.messages() as u64, now)),
+                None => self.client.token_for(slice, now),
+            };
             let (metrics, messages) = (&self.pubsub.0.shared.metrics, slice.messages() as u64);
             metrics.delivered.inc_by(messages);
             metrics.deliver_seconds.observe(now.saturating_duration_since(slice.run().received), messages);
@@ -126,7 +130,43 @@ impl SessionQueue {
         if let Some(token) = confirm {
             self.client.recall(token, slice.messages() as u64);
         }
-        self.pubsub.0.reassign(ended.group(), slice.requeued());
+        // A report that has waited for this session now waits for the next one.
+        let is_counted = confirm.is_none() || slice.is_acked();
+        self.pubsub.0.reassign(ended.group(), if is_counted { slice.requeued() } else { slice });
+    }
+
+    /// Prepares popped shares for being kept until the client has acknowledged them. `None` if memory is short.
+    pub fn keep(&self, shares: Slice) -> Option<Slice> {
+        let shared = &self.pubsub.0.shared;
+        (!shared.is_memory_short()).then(|| shares.unpinned(&shared.budget))
+    }
+
+    /// Whether the queue group of `member` has a responsive member for the first message of a share.
+    pub fn has_successor(&self, member: &Subscription, share: &Slice) -> bool {
+        let route = self.pubsub.0.route(&share.to_topic());
+        member.group().and_then(|name| route.group(name)).is_some_and(|group| group.is_responsive())
+    }
+
+    /// Gives a message that the client has got and not acknowledged to a member of its queue group. `confirm` is its
+    /// token, with the number of that token's messages that are not acknowledged.
+    pub fn hand_over(&self, member: &Subscription, share: Slice, confirm: Option<(u64, u64)>) {
+        if let Some((token, left)) = confirm {
+            self.client.recall(token, left);
+        }
+        self.pubsub.0.reassign(member.group(), share.requeued());
+    }
+
+    /// Makes it the queue of an MQTT session, in which level fire never takes the place of another level.
+    ///
+    /// The session counts as offline unless it [blocks publishers](Self::block_reported). A message whose publisher sees
+    /// a report then comes with a token for [`Self::report`].
+    pub fn serve_mqtt(&self) {
+        self.queue.serve_mqtt();
+    }
+
+    /// Says how many messages of a token an offline session has queued and dropped. It is no subscriber of the others.
+    pub fn report(&self, token: u64, queued: u64, dropped: u64) {
+        self.client.settle(token, Outcome { matched: queued + dropped, delivered: queued, dropped, unknown: 0 });
     }
 
     /// Whether a full queue blocks publishers that want a report, as policy `block` does. Off by default.
@@ -163,7 +203,8 @@ impl SessionQueue {
 impl Drop for SessionQueue {
     fn drop(&mut self) {
         for item in self.queue.close() {
-            self.pubsub.0.reassign(item.feed.group.as_ref(), item.slice.requeued());
+            let group = item.feed.group.clone();
+            self.pubsub.0.reassign(group.as_ref(), item.into_slice());
         }
         self.client.abandon();
     }

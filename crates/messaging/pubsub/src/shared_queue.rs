@@ -1,6 +1,7 @@
 //! One queue that several subscriptions feed, with the answers to its client in their place.
 
 pub(crate) mod item;
+mod levels;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -20,11 +21,13 @@ use tokio::sync::Notify;
 use crate::confirm::SessionResults;
 use crate::retained::replay::Replay;
 use crate::run::Slice;
-use crate::shared_queue::item::{Feed, Gaps, Item, Queued};
+use crate::shared_queue::item::{Feed, Gaps, Item, Popped, Queued};
+use crate::shared_queue::levels::Levels;
 use crate::subscriber::{Backlog, Lagging, Load, Shared, wake_all};
 use crate::verdict::LastVerdict;
 
 /// When it is full, it drops its oldest messages, of whichever subscription. It never drops answers.
+/// The queue of an MQTT session drops by [level](Levels) first.
 #[derive(Debug)]
 pub(crate) struct SharedQueue {
     /// Unique on this node. It selects one delivery worker for all of the queue's subscriptions.
@@ -55,6 +58,8 @@ struct State {
     /// `scheduled` means that the reader will pop again without being woken.
     backlog: Backlog,
     blocks_reported: bool,
+    /// Only for an MQTT session.
+    levels: Option<Levels>,
     allowed: LastVerdict,
     /// When the reader last took messages.
     last_taken: Option<Instant>,
@@ -71,6 +76,7 @@ impl SharedQueue {
             gaps: Gaps::default(),
             backlog: Backlog::default(),
             blocks_reported: false,
+            levels: None,
             allowed: LastVerdict::default(),
             last_taken: None,
         };
@@ -162,8 +168,10 @@ impl SharedQueue {
     }
 
     fn fill_locked(&self, state: &mut State, slice: Slice, feed: &Arc<Feed>) -> Option<Slice> {
-        let (ack, messages) = (slice.reported().cloned(), slice.messages());
         let item = state.item(slice, feed, &self.shared);
+        let (ack, messages) = (item.slice.reported().filter(|_| !item.awaits_reader).cloned(), item.messages());
+        self.admit(state, &item, false);
+
         let rest = state.queue.push_or_return(item).err().map(|rest| rest.slice);
         if let Some(ack) = ack {
             ack.delivered((messages - rest.as_ref().map_or(0, Batch::messages)) as u64);
@@ -175,8 +183,14 @@ impl SharedQueue {
         if state.backlog.closed {
             return self.shared.drop_slice(&slice, 1, DropReason::SubscriberGone);
         }
-        let (ack, messages, mut refused) = (slice.reported().cloned(), slice.messages() as u64, 0);
         let item = state.item(slice, feed, &self.shared);
+        if !self.admit(state, &item, true) {
+            state.gaps.add(feed, item.messages() as u64);
+            return self.shared.drop_slice(&item.slice, 1, DropReason::QueueFull);
+        }
+
+        let ack = item.slice.reported().filter(|_| !item.awaits_reader).cloned();
+        let (messages, mut refused) = (item.messages() as u64, 0);
         let State { queue, gaps, last_serial, .. } = state;
         let rest = queue.push(item, |gone, _| {
             refused += if gone.serial == *last_serial { gone.messages() as u64 } else { 0 };
@@ -192,9 +206,16 @@ impl SharedQueue {
         }
     }
 
+    /// See [`Levels::admit`].
+    #[inline]
+    fn admit(&self, state: &mut State, item: &Item, cannot_wait: bool) -> bool {
+        let State { queue, gaps, levels: Some(levels), .. } = state else { return true };
+        levels.admit(queue, item, cannot_wait, |gone| self.drop_queued(gaps, gone, DropReason::QueueFull))
+    }
+
     fn drop_queued(&self, gaps: &mut Gaps, item: Item, reason: DropReason) {
         gaps.add(&item.feed, item.messages() as u64);
-        self.shared.drop_slice(&item.slice.requeued(), 1, reason);
+        self.shared.drop_slice(&item.into_slice(), 1, reason);
     }
 
     /// Reports messages that were dropped before they reached the queue.
@@ -218,10 +239,10 @@ impl SharedQueue {
         self.after_push(state);
     }
 
-    /// Takes the next item, with one topic unless the reader `reads_lists`. The caller sets the confirmation token.
-    pub(crate) fn pop(&self, max: Limits, reads_lists: bool, permit: &Permit, now: Instant) -> Option<Queued> {
+    /// Takes the next item, with one topic unless the reader `reads_lists`.
+    pub(crate) fn pop(&self, max: Limits, reads_lists: bool, permit: &Permit, now: Instant) -> Option<Popped> {
         if let Some(result) = self.results.lock().pop_front() {
-            return Some(Queued::Published(result));
+            return Some(Queued::Published(result).into());
         }
         let mut state = self.state.lock();
         let queued = (state.queue.messages(), state.replays.len());
@@ -239,7 +260,7 @@ impl SharedQueue {
     fn next_retained(&self, state: &mut State, now: Instant) -> Option<Item> {
         let (serial, feed, replay) = state.replays.front_mut()?;
         let value = replay.next(&self.shared.budget, now);
-        let item = value.map(|slice| Item { slice, feed: Arc::clone(feed), serial: *serial });
+        let item = value.map(|slice| Item { slice, feed: Arc::clone(feed), serial: *serial, awaits_reader: false });
         if replay.is_done() {
             state.replays.pop_front();
         }
@@ -247,20 +268,20 @@ impl SharedQueue {
         item
     }
 
-    fn next(&self, state: &mut State, max: Limits, reads_lists: bool, permit: &Permit, now: Instant) -> Option<Queued> {
+    fn next(&self, state: &mut State, max: Limits, reads_lists: bool, permit: &Permit, now: Instant) -> Option<Popped> {
         loop {
             if let Some(subscription) = state.gaps.uncounted.pop_first() {
-                return Some(Queued::Gap { subscription, missed: UNCOUNTED });
+                return Some(Queued::Gap { subscription, missed: UNCOUNTED }.into());
             }
             if let Some((subscription, missed)) = state.gaps.unreported.pop_first() {
-                return Some(Queued::Gap { subscription, missed });
+                return Some(Queued::Gap { subscription, missed }.into());
             }
             let front = state.queue.iter().next();
             let replay = state.replays.front().map(|(serial, ..)| *serial);
             let replay = replay.filter(|serial| front.is_none_or(|item| item.serial > *serial));
             let first = replay.or_else(|| front.map(|item| item.serial));
             if state.barriers.front().is_some_and(|(after, _)| first.is_none_or(|serial| serial > *after)) {
-                return state.barriers.pop_front().map(|(_, token)| Queued::Barrier(token));
+                return state.barriers.pop_front().map(|(_, token)| Queued::Barrier(token).into());
             }
             if max.messages == 0 {
                 return None;
@@ -286,12 +307,13 @@ impl SharedQueue {
             }
 
             if !verdict.map_or_else(|| state.may_receive(&item, permit), |(is_allowed, _)| is_allowed) {
-                self.shared.drop_slice(&item.slice.requeued(), 1, DropReason::Denied);
+                self.shared.drop_slice(&item.into_slice(), 1, DropReason::Denied);
             } else if item.slice.is_expired(now) {
                 self.drop_queued(&mut state.gaps, item, DropReason::Expired);
             } else {
                 let subscriptions = Arc::clone(&item.feed.numbers);
-                return Some(Queued::Messages { slice: item.slice, subscriptions, confirm: None });
+                let queued = Queued::Messages { slice: item.slice, subscriptions, confirm: None };
+                return Some(Popped { queued, awaits_reader: item.awaits_reader });
             }
         }
     }
@@ -324,17 +346,20 @@ impl SharedQueue {
                 continue;
             }
             for slice in item.slice.split_topics() {
-                match wanted(slice.first_topic()) {
-                    true => left.push(slice.requeued()),
-                    false => {
-                        _ = state.queue.push_or_return(Item { slice, feed: Arc::clone(feed), serial: item.serial })
-                    }
+                let part = Item { slice, feed: Arc::clone(feed), ..item };
+                match wanted(part.slice.first_topic()) {
+                    true => left.push(part.into_slice()),
+                    false => _ = state.queue.push_or_return(part),
                 }
             }
         }
         state.queue.set_limits(limits);
         self.after_pop(state);
         left
+    }
+
+    pub(crate) fn serve_mqtt(&self) {
+        self.state.lock().levels.get_or_insert_default();
     }
 
     pub(crate) fn block_reported(&self, on: bool) {
@@ -403,7 +428,10 @@ impl State {
         let max = self.backlog.stretch(self.max_bytes, slice.bytes(), self.queue.bytes());
         self.queue.set_byte_limit(shared.byte_limit(max, slice.bytes()));
         self.last_serial += 1;
-        Item { slice, feed: Arc::clone(feed), serial: self.last_serial }
+
+        let is_offline = self.levels.is_some() && !self.blocks_reported;
+        let awaits_reader = is_offline && slice.run().reaches_offline && slice.reported().is_some();
+        Item { slice, feed: Arc::clone(feed), serial: self.last_serial, awaits_reader }
     }
 
     /// The permissions may have changed since the item was routed.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering::Relaxed};
 
-use sinew_wire::PublishResult;
+use sinew_wire::{PublishResult, RefusedRun};
 
 use crate::wants::Wants;
 
@@ -28,6 +28,8 @@ pub(crate) struct Shortfall {
     /// not known to have succeeded.
     pub(crate) unknown: u64,
     pub(crate) interest: RealmInterest,
+    /// Whether the run is refused if it turns out to have no subscriber.
+    pub(crate) needs_subscriber: bool,
 }
 
 impl Shortfall {
@@ -45,6 +47,10 @@ impl Shortfall {
         result.matched = result.matched.saturating_add(self.dropped + unknown);
         result.dropped = result.dropped.saturating_add(self.dropped);
         result.unknown = result.unknown.saturating_add(unknown);
+
+        if self.needs_subscriber && result.matched == 0 && result.duplicates == 0 {
+            result.refusal = Some(RefusedRun::NoSubscribers);
+        }
     }
 
     fn is_none(self) -> bool {

@@ -71,6 +71,8 @@ pub struct Subscription {
     pub(crate) counted_silent: AtomicBool,
     /// Whether it is a [watcher](crate::facts::Fact::Watched). `InterestFeed` changes it under its lock too.
     pub(crate) watches: AtomicBool,
+    /// Whether it is among the [roamers](crate::interest::roamers) of its pattern. `InterestFeed` changes that too.
+    pub(crate) is_listed: AtomicBool,
     /// Its client was lost and may resume. See [`PubSub::suspend`](crate::PubSub::suspend).
     suspended: AtomicBool,
     state: Mutex<State>,

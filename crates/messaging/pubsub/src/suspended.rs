@@ -4,9 +4,14 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use sinew_connection::clock;
+use sinew_topic::Pattern;
 
 use crate::client::ClientState;
+use crate::facts::Fact;
 use crate::hub::{Hub, PubSub};
+use crate::interest::roamers::client_tag;
+use crate::node::Remote;
+use crate::reach::NodeInterest;
 use crate::run::Origin;
 use crate::shard::Shard;
 use crate::subscribe::{Predecessor, SubscribeError};
@@ -33,6 +38,7 @@ impl PubSub {
             return self.end(subscription);
         }
         subscription.suspend();
+        self.0.interest.unlist(subscription, false);
         self.0.shards_of(subscription.pattern()).iter().for_each(Shard::invalidate_routes);
         self.0.demand_changed(subscription.pattern());
         self.count_ended();
@@ -71,6 +77,34 @@ impl PubSub {
         let refused = former.suspended.filter(|_| subscribed.is_err());
         suspended.iter().chain(&refused).for_each(|gone| self.forget(gone));
         subscribed
+    }
+
+    /// Says that a client subscribes again, on any node, if this node restarts or drains. Call it before it subscribes.
+    pub fn set_roaming(&self, client: &ClientState, origin: &Origin) {
+        client.roams_as.get_or_init(|| client_tag(origin));
+    }
+
+    /// Makes the reports of all nodes count the subscription of a roaming client until it is back, for at most 30 s.
+    /// A draining node calls it before it ends the subscription.
+    pub fn send_away(&self, subscription: &Subscription) {
+        self.0.interest.unlist(subscription, true);
+    }
+
+    /// The same for the roaming clients of a node that has restarted or left.
+    pub fn await_subscribers_of(&self, remote: &Remote) {
+        self.0.interest.awaited.expect_all(remote.number);
+    }
+
+    /// Forgets the roaming clients of a removed node, unless they are awaited.
+    pub fn forget_subscribers_of(&self, remote: &Remote) {
+        self.0.interest.awaited.forget(remote.number);
+    }
+
+    /// Takes an announcement of another node if it names roaming clients. Returns whether it does.
+    pub fn take_roamers(&self, remote: &Remote, announced: &Pattern, value: Option<&NodeInterest>) -> bool {
+        let Some((Fact::Roamers, pattern)) = Fact::read(announced) else { return false };
+        self.0.interest.awaited.set_mark(remote.number, &pattern, value);
+        true
     }
 
     /// Removes a suspended subscription for good.

@@ -95,6 +95,7 @@ pub(crate) struct Welcomed {
     pub(crate) channel: Channel,
     pub(crate) server: usize,
     pub(crate) session: u64,
+    pub(crate) features: u64,
     pub(crate) received: u64,
     pub(crate) above: Vec<u64>,
     /// The hub's wall clock.
@@ -272,7 +273,7 @@ impl HubDialer {
                 check_features(features)?;
                 let clock = body.first_chunk().ok_or_else(|| Violation::new("its welcome has no time"))?;
                 let clock = u64::from_le_bytes(*clock);
-                Ok(Welcomed { channel, server, session, received, above, clock, is_seamless: false })
+                Ok(Welcomed { channel, server, session, features, received, above, clock, is_seamless: false })
             }
             Welcome::Refused(problem) => Err(Failure::Refused(format!("the hub says: {problem}"))),
         }

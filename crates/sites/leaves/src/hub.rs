@@ -227,14 +227,14 @@ impl Hub {
     fn welcome(
         &self,
         session: &mut Session,
-        Visit { mut channel, remote, entry, .. }: Visit,
+        Visit { mut channel, remote, entry, hello, .. }: Visit,
         has: u64,
     ) -> Option<ClientEntry> {
         session.detach();
         let (received, above) = (session.resumable()?, self.board.context.keys_above());
         let welcome = Welcome::Open { features: FEATURES, session: session.id, received, above };
         channel.sender.queue(encode(&welcome, &wall_clock_ms().to_le_bytes()));
-        session.attach(channel, has).ok()?;
+        session.attach(channel, hello.features, has).ok()?;
         session.status.lock().remote = remote;
         let status = Arc::clone(&session.status);
         entry.on_listing(move |row| {

@@ -83,6 +83,8 @@ pub(crate) struct Outflow {
     pub(crate) allowance: Option<u64>,
     /// Is mixed into the other end's tokens, so that a late result does not confirm a run of the next session.
     pub(crate) token_mask: u64,
+    /// Whether the other end has [`message::RELEASE_0_3_0`].
+    pub(crate) is_current_release: bool,
 }
 
 impl Outflow {
@@ -112,6 +114,7 @@ impl Outflow {
             seed: rand::random(),
             allowance: None,
             token_mask: 0,
+            is_current_release: false,
         }
     }
 
@@ -350,7 +353,7 @@ impl Outflow {
     }
 
     fn head_of(&self, Waiting { slice, to, confirm, .. }: &Waiting, now: Instant) -> Result<message::Run, DropReason> {
-        let Run { topic, origin, ack, .. } = &**slice.run();
+        let Run { topic, origin, ack, reaches_offline, .. } = &**slice.run();
         let expires = slice.run().time_left(now).map(|left| now + left);
         let left = |until: Instant| u32::try_from(until.saturating_duration_since(now).as_millis()).unwrap_or(u32::MAX);
         if self.is_absent {
@@ -367,7 +370,7 @@ impl Outflow {
         Ok(message::Run {
             topic: self.far.reply_address(topic).unwrap_or(topic.as_str()).to_owned(),
             to: to.clone(),
-            source,
+            source: if *reaches_offline && self.is_current_release { source.reaching_offline() } else { source },
             first_seq: slice.first_seq(),
             ttl_ms: expires.map_or(0, |at| sinew_wire::ttl::of(at - now)),
             confirm: confirm.zip(ack.as_ref().map(|ack| left(ack.deadline))),

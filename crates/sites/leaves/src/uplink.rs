@@ -228,7 +228,7 @@ impl Uplink {
 
     fn attach(
         &mut self,
-        Welcomed { channel, server, session: id, received, above, clock, is_seamless }: Welcomed,
+        Welcomed { channel, server, session: id, features, received, above, clock, is_seamless }: Welcomed,
     ) -> Result<(), Failure> {
         self.check_above(above)?;
         self.board.context.streams.note_hub_clock(clock);
@@ -252,7 +252,7 @@ impl Uplink {
             }
         };
         self.node = Some(channel.peer);
-        session.attach(channel, received)?;
+        session.attach(channel, features, received)?;
         self.board.context.counters.resumed.inc_by(is_resumed.into());
         info!(hub = %self.hub.servers[server], is_resumed, "the uplink is up");
         (self.session, self.server, self.redial) = (Some(session), server, Redial::default());

@@ -15,6 +15,9 @@ const MARK: u64 = 0x1EA_F5EE;
 /// The most uplinks that a message crosses.
 const MAX_HOPS: u8 = 15;
 
+/// The bit of a source's hops that stands for [`Source::reaches_offline`].
+const REACHES_OFFLINE: u8 = 1 << 7;
+
 /// A publisher, as the other realm learns of it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Source {
@@ -50,9 +53,20 @@ impl Source {
         (hops <= MAX_HOPS).then_some(Self { hash: hash as u32, hops })
     }
 
+    /// Sets [`Self::reaches_offline`]. Only for an end with [`RELEASE_0_3_0`](crate::message::RELEASE_0_3_0).
+    #[must_use]
+    pub const fn reaching_offline(self) -> Self {
+        Self { hops: self.hops | REACHES_OFFLINE, ..self }
+    }
+
+    /// Whether offline MQTT sessions queue its messages at any level.
+    pub const fn reaches_offline(self) -> bool {
+        self.hops & REACHES_OFFLINE != 0
+    }
+
     /// The instance to publish under.
     pub fn instance(self) -> u64 {
-        MARK << 36 | u64::from(self.hops.clamp(1, MAX_HOPS)) << 32 | u64::from(self.hash)
+        MARK << 36 | u64::from((self.hops & !REACHES_OFFLINE).clamp(1, MAX_HOPS)) << 32 | u64::from(self.hash)
     }
 
     /// For a retained value, which comes with the instance that it has in the other realm.

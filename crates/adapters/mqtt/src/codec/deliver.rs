@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use bytes::BytesMut;
-use sinew_core::session::{Messages, REPLY_TO, Session};
+use sinew_core::session::{Messages, NotQueued, REPLY_TO, Session};
 use sinew_wire::Headers;
 use sinew_wire::entry::Entries;
 
@@ -54,26 +54,43 @@ impl MqttCodec {
                 qos,
                 retain: run.retained || (fields.retain && matched.retain_as_published),
                 expires: run.expires,
-                arrived_ms: if qos == Qos::Two { 0 } else { arrived_ms },
+                // No member knows all that a shared subscription has got, so a replay could repeat a message of QoS 2.
+                arrived_ms: if qos == Qos::Two && is_shared { 0 } else { arrived_ms },
                 share_key: if is_shared { matched.group ^ fingerprint(&self.topic, entry.payload) } else { 0 },
                 subscription_ids: &matched.ids,
                 properties: &fields.properties,
                 payload: entry.payload,
             };
-            if !self.outbound.stamp(&mut message, now) {
+
+            // The sender of a request does not wait for long.
+            let is_offline = !self.outbound.is_online;
+            let is_kept = qos != Qos::Zero
+                || self.outbound.limits.qos0
+                || (is_offline && run.reaches_offline && matched.qos != Qos::Zero && !is_request(entry.headers));
+            if !self.outbound.stamp(&mut message, is_kept, now) {
                 self.outbound.pass_over(run.confirm, session);
                 continue;
             }
 
-            // A PUBACK promises nothing to a subscription at QoS 0, and the sender of a request does not wait for long.
-            self.outbound.is_promised =
-                run.reported && !self.outbound.is_online && fields.qos.is_none() && !is_request(entry.headers);
+            if is_offline {
+                if !is_kept {
+                    self.outbound.drop_one(run.confirm, session);
+                    session.not_queued(NotQueued::Unwanted);
+                } else if !self.outbound.store(&message, run.confirm, session, now) {
+                    session.not_queued(NotQueued::Full);
+                }
+                continue;
+            }
+
+            let sent_before = self.outbound.sent();
             match has_gap {
                 true => self.outbound.offer_or_queue(&message, run.confirm, session, out, now),
                 false => self.outbound.offer(&message, run.confirm, session, out, now),
             }
+            if matched.group != 0 && qos == Qos::One && self.outbound.sent() > sent_before {
+                self.outbound.keep_share(index, session);
+            }
         }
-        self.outbound.is_promised = false;
     }
 }
 

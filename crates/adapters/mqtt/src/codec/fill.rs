@@ -8,6 +8,7 @@ use sinew_core::session::Session;
 
 use super::MqttCodec;
 use crate::fill::acknowledgements::Acknowledged;
+use crate::fill::exact::Exact;
 use crate::fill::fingerprints::{SKEW_MS, fingerprint};
 use crate::fill::gap::Step;
 use crate::fill::held::Live;
@@ -94,6 +95,18 @@ impl MqttCodec {
         }
     }
 
+    /// Whether the output has messages of QoS 2 that no saved [state](Self::state) lists. It must not be written before
+    /// such a state can outlive the node, or a replay would repeat them.
+    #[inline]
+    pub fn must_save_first(&self) -> bool {
+        self.outbound.tracker.as_ref().is_some_and(|tracker| tracker.exact.is_unsaved)
+    }
+
+    /// Ends that wait.
+    pub fn note_saved(&mut self) {
+        self.outbound.tracker.iter_mut().for_each(|tracker| tracker.exact.is_unsaved = false);
+    }
+
     /// How many messages only a stream has had, since the last call.
     pub fn take_filled(&mut self) -> u64 {
         self.outbound.tracker.as_mut().map_or(0, |tracker| std::mem::take(&mut tracker.filled))
@@ -119,7 +132,10 @@ impl MqttCodec {
             let is_unmet = matches!(step, Step::Release(_));
             match step {
                 Step::Release(live) | Step::Pass(live) => {
-                    self.outbound.send_filled(&live.copy.message(), live.confirm, is_unmet, session, out, now);
+                    let message = live.copy.message();
+                    if self.outbound.is_first_copy(&message, live.confirm, session, now) {
+                        self.outbound.send_filled(&message, live.confirm, is_unmet, session, out, now);
+                    }
                 }
                 Step::Cede(live) => self.outbound.cede(&live, session),
                 Step::Fill(found, numbers, live) => self.write_found(&found, &numbers, live, session, out, now),
@@ -155,11 +171,20 @@ impl MqttCodec {
 
         let fields = self.fields.get_or_insert_default();
         fields.set(&found.headers, self.outbound.encoder.version);
+        let is_exact = fields.qos == Some(Qos::Two) && matched.qos == Qos::Two;
+        if is_exact && live.is_none() {
+            self.outbound.note_unmarked(now);
+        }
+
         let message = Message {
             mark: live.as_ref().map_or_else(Mark::default, |live| live.copy.mark),
             topic: &self.topic,
-            // A stream does not say whether a message was durable.
-            qos: live.filter(|_| fields.qos.is_none()).map_or(Qos::One, |live| live.copy.message().qos),
+            qos: match live {
+                _ if is_exact => Qos::Two,
+                Some(live) if fields.qos.is_none() => live.copy.message().qos,
+                // A stream does not say whether a message was durable.
+                _ => Qos::One,
+            },
             retain: fields.retain && matched.retain_as_published,
             expires: found.expires,
             arrived_ms: found.stored_ms,
@@ -179,6 +204,7 @@ impl MqttCodec {
         // A message that has waited through an outage may have been withdrawn.
         let has_outage = tracker.gap.is_none() && tracker.has_outage_since(self.outbound.open_ms(now), now);
         tracker.put(self.outbound.is_online.then(|| self.outbound.in_flight_ms()), has_outage, out);
+        tracker.exact.put(out);
     }
 
     /// A session without a position starts with the present.
@@ -186,10 +212,13 @@ impl MqttCodec {
         let Some(tracker) = &mut self.outbound.tracker else { return Ok(()) };
         if !matches!(input.try_get_u8(), Ok(VERSION)) {
             self.subscriptions.start_at(tracker.position_ms);
+            tracker.exact = Exact::unknown();
             return Ok(());
         }
 
         self.subscriptions.restore_dates(input)?;
-        tracker.restore(input, &self.outbound.budget)
+        tracker.restore(input, &self.outbound.budget)?;
+        tracker.exact = if input.is_empty() { Exact::unknown() } else { Exact::get(input)? };
+        Ok(())
     }
 }

@@ -7,7 +7,8 @@ use sinew_core::session::Session;
 
 use super::MqttCodec;
 use crate::history::Process;
-use crate::message::{RESTORED, Stored};
+use crate::message::{Message, RESTORED, Stored};
+use crate::packet::Qos;
 use crate::saved::record::Record;
 
 impl MqttCodec {
@@ -47,16 +48,28 @@ impl MqttCodec {
         let has_diverged = self.subscriptions.lineage.has_diverged(&other.subscriptions.lineage);
         self.subscriptions.lineage.merge(&other.subscriptions.lineage);
 
+        if let Some((ours, theirs)) = self.outbound.tracker.as_mut().zip(other.outbound.tracker.as_ref()) {
+            ours.exact.merge(&theirs.exact);
+        }
+
         let filters = self.subscriptions.filters();
+        let mut has_gap = false;
         let mut topics = HashMap::new();
         let wanted = other.outbound.select(|copy: &Stored| {
-            let topic = copy.message().topic;
+            let Message { topic, qos, .. } = copy.message();
             let replayed_from_ms = *topics.entry(topic.to_owned()).or_insert_with(|| {
                 let from_ms = filters.vouched_from_ms(topic)?;
                 Some(if self.outbound.is_stored(topic, session) { from_ms } else { u64::MAX })
             });
-            replayed_from_ms.is_some_and(|from_ms| copy.arrived_ms <= from_ms.max(RESTORED))
+            let Some(from_ms) = replayed_from_ms else { return false };
+            let is_wanted = copy.arrived_ms <= from_ms.max(RESTORED);
+
+            // A message of QoS 2 that is older than the list may have been sent, so no replay sends it either.
+            let is_unlisted = self.outbound.tracker.as_ref().is_some_and(|ours| !ours.exact.covers(copy.arrived_ms));
+            has_gap |= !is_wanted && qos == Qos::Two && is_unlisted;
+            is_wanted
         });
+        self.outbound.encoder.has_gap |= has_gap;
         self.outbound.merge(&other.outbound, &wanted, session, now);
 
         let Some(ours) = &mut self.outbound.tracker else { return };

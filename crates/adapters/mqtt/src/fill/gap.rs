@@ -5,6 +5,7 @@ use std::time::Instant;
 use sinew_core::session::Session;
 
 use super::delivered::Passed;
+use super::exact::Exact;
 use super::fingerprints::{Recent, SKEW_MS, fingerprint};
 use super::held::{Held, Live};
 use super::reading::{Lane, Reading, Takers};
@@ -105,8 +106,14 @@ impl Gap {
     }
 
     /// `None` if it has to wait for a read.
-    pub(super) fn step(&mut self, recent: &mut Recent, session: &impl Session, now: Instant) -> Option<Step> {
-        if let Some(step) = self.next_stored(recent, session, now) {
+    pub(super) fn step(
+        &mut self,
+        recent: &mut Recent,
+        exact: &mut Exact,
+        session: &impl Session,
+        now: Instant,
+    ) -> Option<Step> {
+        if let Some(step) = self.next_stored(recent, exact, session, now) {
             return Some(step);
         }
         self.end_turn();
@@ -161,7 +168,13 @@ impl Gap {
         }
     }
 
-    fn next_stored(&mut self, recent: &mut Recent, session: &impl Session, now: Instant) -> Option<Step> {
+    fn next_stored(
+        &mut self,
+        recent: &mut Recent,
+        exact: &mut Exact,
+        session: &impl Session,
+        now: Instant,
+    ) -> Option<Step> {
         let reading = self.reading.as_deref()?;
         let turn = reading.turn.as_ref()?;
         let page = turn.page.as_ref()?;
@@ -173,7 +186,18 @@ impl Gap {
 
         let is_valid = !found.is_marker && found.expires.is_none_or(|at| at > now);
         let is_due = is_valid && found.stored_ms >= self.from_ms && session.may_read(&turn.stream, &found.topic);
-        let takers = if is_due { reading.takers(found) } else { Takers::default() };
+        let takers = reading.takers(found);
+        let is_exact = takers.is_exact;
+        let place_in_stream = (found.stored_ms, found.seq);
+
+        // The read may have begun early for the messages of QoS 2.
+        let is_early = found.stored_ms.saturating_add(2 * SKEW_MS) < self.from_ms;
+        if (is_exact && exact.meet(print, place_in_stream)) || is_early {
+            return self.pop_stored().map(|_| Step::Skip);
+        }
+
+        let is_due = is_due && (!is_exact || exact.covers(found.stored_ms));
+        let takers = if is_due { takers } else { Takers::default() };
         let is_taken = !takers.numbers.is_empty();
 
         // A delivered message that the stream has removed must not stand for a later one with the same payload.
@@ -189,7 +213,7 @@ impl Gap {
         let delivered = &mut self.reading.as_mut()?.delivered;
         let last_turn = delivered.last_on(&topic).turn;
         let after = if self.is_fault && takers.is_exclusive { last_turn } else { 0 };
-        if let Some((turn, date)) = delivered.take(print, after, &dates) {
+        if !is_exact && let Some((turn, date)) = delivered.take(print, after, &dates) {
             delivered.pass(&topic, Passed { turn: turn.max(last_turn), print, stored_ms });
             if is_recent && self.is_fault {
                 recent.insert(print, stored_ms, false);
@@ -222,6 +246,12 @@ impl Gap {
         if !is_taken {
             self.owed = self.owed.saturating_sub((takers.is_ceded && live.is_none()).into());
             return Some(live.map_or(Step::Skip, if takers.is_ceded { Step::Cede } else { Step::Pass }));
+        }
+
+        if is_exact {
+            exact.list_stored(print, place_in_stream, live.is_some());
+            self.owed = self.owed.saturating_sub(live.is_none().into());
+            return Some(Step::Fill(found, takers.numbers, live));
         }
 
         let delivered = &mut self.reading.as_mut()?.delivered;

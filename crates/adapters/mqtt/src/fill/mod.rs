@@ -9,6 +9,8 @@
 //! only if the client has got it *after* the previous stored message on its topic, so the client ends on the stream's
 //! last value. The gap stays open for a while, because messages that have waited for an election are stored late.
 //!
+//! A message of QoS 2 must not repeat, so the module `exact` keeps a list of those that may have been sent.
+//!
 //! For No Local, a replay leaves out the messages that have both the session's publisher id and its mark. A message
 //! from before format 8 of the log has no mark, and is left out if it has the id. Release 0.1.4 used random ids for
 //! clients without a login, so its sessions replay to such subscriptions only what is stored more than 15 s after their
@@ -21,6 +23,7 @@
 
 pub(crate) mod acknowledgements;
 mod delivered;
+pub(crate) mod exact;
 pub(crate) mod fingerprints;
 pub(crate) mod gap;
 pub(crate) mod held;

@@ -52,6 +52,8 @@ pub(super) struct Takers {
     pub(super) is_exclusive: bool,
     /// Whether all its subscriptions are shared, and a member has acknowledged it or another member fills it.
     pub(super) is_ceded: bool,
+    /// Whether the client gets it at QoS 2.
+    pub(super) is_exact: bool,
 }
 
 #[derive(Debug, Default)]
@@ -137,13 +139,16 @@ impl Reading {
         let mut is_needed = false;
         for index in self.by_topic.matches(&found.topic) {
             let Wanted { number, options, from_ms, share } = &self.wanted[index];
-            if options.qos == Qos::Two && qos_of(&found.headers) == Some(Qos::Two) {
-                // The client must never get it twice.
-                return Takers::default();
-            }
-
             let is_echo = options.is_no_local() && found.may_be_own;
             let is_replayed = options.is_filled && found.stored_ms >= *from_ms && !is_echo;
+            if options.qos == Qos::Two && qos_of(&found.headers) == Some(Qos::Two) {
+                // The client must never get it twice, and no member knows all that a shared subscription has got.
+                if share.is_some() || !is_replayed {
+                    return Takers::default();
+                }
+                takers.is_exact = true;
+            }
+
             let claimed = share.as_ref().and_then(|(filter, _)| self.shares.get(filter));
             let is_own = claimed.is_some_and(|own| own.iter().any(|dates| dates.contains(&found.stored_ms)));
             let is_of_other = is_replayed && claimed.is_some() && !is_own && found.stored_ms < self.claimed_ms;

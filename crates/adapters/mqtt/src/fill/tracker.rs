@@ -9,6 +9,7 @@ use sinew_core::Budget;
 use sinew_core::session::{Messages, Session};
 
 use super::acknowledgements::Acknowledged;
+use super::exact::{Exact, UNDATED};
 use super::fingerprints::{Recent, SKEW_MS, Sent};
 use super::gap::{AFTER_FAULT_MS, Gap};
 use super::held::Live;
@@ -37,6 +38,9 @@ pub(crate) struct Tracker {
     made_ms: u64,
     pub(super) sent: Sent,
     recent: Recent,
+    pub(crate) exact: Exact,
+    /// When the last message of QoS 2 was sent that no known stream stores.
+    unlisted_ms: Option<u64>,
     pub(crate) gap: Option<Box<Gap>>,
     /// A fault was reported without a time.
     pub(crate) is_fault_due: bool,
@@ -66,6 +70,8 @@ impl Tracker {
             made_ms: position_ms,
             sent: Sent::default(),
             recent: Recent::default(),
+            exact: Exact::default(),
+            unlisted_ms: None,
             gap: None,
             is_fault_due: false,
             has_seen_outage: false,
@@ -125,10 +131,15 @@ impl Tracker {
     }
 
     pub(crate) fn set_view(&mut self, view: Arc<View>, now: Instant) {
-        if view.sources.as_ref().map(Arc::as_ptr) != self.view.sources.as_ref().map(Arc::as_ptr)
-            && let Some(reading) = self.reading()
-        {
-            reading.version = None;
+        if view.sources.as_ref().map(Arc::as_ptr) != self.view.sources.as_ref().map(Arc::as_ptr) {
+            self.reading().into_iter().for_each(|reading| reading.version = None);
+
+            // The node may have learned late of their stream.
+            if let Some(unlisted_ms) = self.unlisted_ms.take() {
+                let age_ms = self.date(now).saturating_sub(unlisted_ms);
+                let date = if view.is_guess { UNDATED } else { view.clock.date(now).saturating_sub(age_ms) + SKEW_MS };
+                self.exact.doubt_before(date);
+            }
         }
 
         // The clock may have been set back. What was saved by the old one would hide the next messages.
@@ -156,6 +167,9 @@ impl Tracker {
         }
         self.has_seen_outage |= view.outage_ms != self.view.outage_ms;
         self.view = view;
+        if !self.view.is_guess {
+            self.exact.set_date(date);
+        }
 
         if self.has_sources() && self.early_fault_ms.take().is_some_and(|at| date < at + LEARNING_MS) {
             self.note_fault(now);
@@ -181,6 +195,7 @@ impl Tracker {
         self.position_ms = self.position_ms.max(limit);
         self.sent.forget_before(self.position_ms.saturating_sub(SKEW_MS));
         self.recent.forget_before(self.position_ms);
+        self.exact.forget_before(self.position_ms);
         if self.gap.is_none() {
             self.sent.shrink();
         }
@@ -252,6 +267,32 @@ impl Tracker {
         if self.save_at_ms.is_none() {
             self.save_at_ms = Some((self.date(now) + SAVE_DELAY_MS).max(self.saved_ms + SAVE_PAUSE_MS));
         }
+    }
+
+    /// Forgets a sent message that the client has not acknowledged, and will not get again.
+    pub(crate) fn forget_sent(&mut self, print: u64) {
+        if let Some(place) = self.sent.messages.iter().rposition(|(other, _)| *other == print) {
+            self.sent.messages.remove(place);
+        }
+    }
+
+    /// Notes a message of QoS 2 on a topic that no known stream stores.
+    pub(crate) fn note_unlisted(&mut self, now: Instant) {
+        self.unlisted_ms = Some(self.date(now));
+    }
+
+    /// Lists a live message of QoS 2. Returns `false` if the client may have had it already.
+    pub(crate) fn list_live(&mut self, print: u64, arrived_ms: u64, now: Instant) -> bool {
+        let date = if self.view.is_guess { UNDATED } else { arrived_ms.max(self.position_ms).min(self.date(now)) };
+        let is_covered = self.gap.as_ref().is_some_and(|gap| arrived_ms <= gap.covered_ms());
+        self.changes += 1;
+
+        let is_first = self.exact.list_live(print, date, !is_covered);
+        if !is_first && !is_covered {
+            // Only the stream knows whether this is a new message with the same payload.
+            self.note_fault(now);
+        }
+        is_first
     }
 
     /// Whether the client has had this live message from its stream.

@@ -29,7 +29,7 @@ impl Outbound {
             return self.tracker.is_some() && message.arrived_ms > 0;
         }
 
-        message.qos == Qos::One && self.is_stored(message.topic, session)
+        message.qos != Qos::Zero && self.is_stored(message.topic, session)
     }
 
     /// Whether a stream that the client may read stores a topic, which is in MQTT's form.
@@ -38,7 +38,7 @@ impl Outbound {
         names::sources(topic).iter().any(|name| tracker.can_fill(name, session))
     }
 
-    /// Sends a live message, unless a fill has sent it or goes first.
+    /// Sends a live message to the connected client, unless a fill has sent it or goes first.
     #[inline]
     pub(crate) fn offer(
         &mut self,
@@ -48,11 +48,45 @@ impl Outbound {
         out: &mut BytesMut,
         now: Instant,
     ) {
-        if message.arrived_ms == 0 || !self.is_online {
+        if message.arrived_ms == 0 && message.qos != Qos::Two {
             self.send(message, confirm, session, out, now);
-        } else if let Some(message) = self.divert(message, confirm, session, now) {
+        } else if let Some(message) = self.divert(message, confirm, session, now)
+            && self.is_first_copy(&message, confirm, session, now)
+        {
             self.send(&message, confirm, session, out, now);
         }
+    }
+
+    /// Call it before sending a live message. Returns `false` for one of QoS 2 that the client has had from its stream.
+    pub(crate) fn is_first_copy(
+        &mut self,
+        message: &Message<'_>,
+        confirm: Option<u64>,
+        session: &mut impl Session,
+        now: Instant,
+    ) -> bool {
+        if message.qos != Qos::Two {
+            return true;
+        }
+
+        // It may have been queued before the node knew of its stream.
+        let is_stored = message.arrived_ms > RESTORED || (!message.retain && self.is_stored(message.topic, session));
+        let Some(tracker) = &mut self.tracker else { return true };
+        if !is_stored {
+            tracker.note_unlisted(now);
+            return true;
+        }
+
+        let is_first = tracker.list_live(fingerprint(message.topic, message.payload), message.arrived_ms, now);
+        if !is_first {
+            self.confirmations.settle(confirm, true, session);
+        }
+        is_first
+    }
+
+    /// Notes that the client gets a message of QoS 2 from a stream, which another copy of the session may have queued.
+    pub(crate) fn note_unmarked(&mut self, now: Instant) {
+        self.history.iter_mut().for_each(|history| history.doubt(now));
     }
 
     /// As [`Self::offer`], for a session with a gap. That takes messages from its queue even while its window is full.
@@ -66,13 +100,12 @@ impl Outbound {
     ) {
         let is_held =
             self.can_fill(message, session) && self.tracker.as_ref().is_some_and(|it| it.must_hold(message, now));
-        if !self.is_online || (self.backlog.is_empty() && (is_held || self.window_room() > 0)) {
+        if self.backlog.is_empty() && (is_held || self.window_room() > 0) {
             return self.offer(message, confirm, session, out, now);
         }
 
         let Some(copy) = Stored::new(message, &self.budget) else { return self.evict(message, confirm, session, now) };
-        self.backlog_bytes += copy.bytes();
-        self.backlog.push_back((copy, confirm));
+        self.push_backlog(copy, confirm);
     }
 
     /// Returns the message if it is to be sent now.
@@ -90,11 +123,14 @@ impl Outbound {
         let arrived_ms = tracker.arrival_ms(message, now);
         // The copy needs the date of its fingerprint, which would otherwise be saved while the copy is in flight.
         let dated = Message { arrived_ms, ..*message };
-        if tracker.was_filled(print, arrived_ms) {
+        let may_repeat = message.qos != Qos::Two;
+        if may_repeat && tracker.was_filled(print, arrived_ms) {
             self.confirmations.settle(confirm, true, session);
             return None;
         } else if !tracker.must_hold(message, now) {
-            tracker.note_sent(print, arrived_ms, true, &self.budget, now);
+            if may_repeat {
+                tracker.note_sent(print, arrived_ms, true, &self.budget, now);
+            }
             return Some(dated);
         }
 
@@ -122,11 +158,13 @@ impl Outbound {
         session: &mut impl Session,
         now: Instant,
     ) {
-        let is_wanted = self.is_online || message.qos != Qos::Zero || self.limits.qos0;
-        let can_fill = is_wanted && self.can_fill(message, session);
+        let can_fill = self.can_fill(message, session);
         let Some(tracker) = self.tracker.as_mut().filter(|_| can_fill) else { return self.drop_one(confirm, session) };
 
-        tracker.note_dropped(message.arrived_ms, now);
+        // Older messages may stay queued. The gap includes them, so that the stream orders them too.
+        let mut queued = self.backlog.iter().map(|(copy, _)| copy.arrived_ms);
+        let oldest_ms = tracker.gap.is_none().then(|| queued.find(|date| *date > 0)).flatten();
+        tracker.note_dropped(oldest_ms.unwrap_or(u64::MAX).min(message.arrived_ms), now);
         self.confirmations.settle(confirm, false, session);
     }
 
@@ -138,9 +176,9 @@ impl Outbound {
 
         // A record takes new messages only at its end, so all get new numbers.
         self.first += self.backlog.len() as u64;
-        self.backlog_bytes += gap.held.bytes();
         let held = std::iter::from_fn(|| gap.held.remove(0)).map(|live| (live.copy, live.confirm));
         self.backlog = held.chain(self.backlog.drain(..)).collect();
+        self.count_backlog();
     }
 
     /// Moves the dates of the queued messages back, if a clock that was ahead has guessed them. Otherwise those messages
@@ -181,7 +219,7 @@ impl Outbound {
             return self.drop_one(confirm, session);
         }
 
-        if let Some(tracker) = &mut self.tracker {
+        if let Some(tracker) = self.tracker.as_mut().filter(|_| message.qos != Qos::Two) {
             let print = fingerprint(message.topic, message.payload);
             tracker.note_sent(print, message.arrived_ms, is_unmet, &self.budget, now);
         }

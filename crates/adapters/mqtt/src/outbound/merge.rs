@@ -27,8 +27,8 @@ impl Outbound {
 
     /// Marks a message that has just arrived. Returns `false` if a merge has already brought it.
     #[inline]
-    pub(crate) fn stamp(&mut self, message: &mut Message<'_>, now: Instant) -> bool {
-        let Some(history) = self.history.as_mut().filter(|_| message.qos != Qos::Zero || self.limits.qos0) else {
+    pub(crate) fn stamp(&mut self, message: &mut Message<'_>, may_be_kept: bool, now: Instant) -> bool {
+        let Some(history) = self.history.as_mut().filter(|_| may_be_kept) else {
             return true;
         };
         let Some(mark) = history.stamp(message.mark.id, message.topic, now) else { return false };
@@ -107,7 +107,7 @@ impl Outbound {
 
         self.repeat_newest(other, &mut added);
         self.backlog = interleave(std::mem::take(&mut self.backlog), other, &added);
-        self.backlog_bytes = self.backlog.iter().map(|(copy, _)| copy.bytes()).sum();
+        self.count_backlog();
         self.encoder.has_gap |= other.encoder.missed > self.encoder.missed;
 
         ours.merge(theirs, added, now);
@@ -150,6 +150,7 @@ impl Outbound {
         self.to_resend.retain(|message| {
             let is_done = message.copy.as_ref().is_some_and(|copy| is_acknowledged(copy.mark));
             self.confirmations.settle(message.confirm.filter(|_| is_done), true, session);
+            message.share.filter(|_| is_done).into_iter().for_each(|ticket| session.release_share(ticket));
             !is_done
         });
 

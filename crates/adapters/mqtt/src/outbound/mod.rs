@@ -1,9 +1,11 @@
 //! Messages to the client: flow control, resending, and storage while the client is offline.
 
+mod backlog;
 mod confirmations;
 mod fill;
 mod merge;
 mod saved;
+mod shares;
 mod window;
 
 use std::collections::VecDeque;
@@ -30,14 +32,15 @@ const MAX_IN_FLIGHT: usize = 1024;
 /// A persistent session gets no further messages while its copies of those in flight exceed this.
 const MAX_IN_FLIGHT_BYTES: usize = 1 << 20;
 
-/// What a persistent session stores while its client is offline. Beyond either limit the oldest messages are dropped.
+/// What a persistent session stores while its client is offline. Beyond either limit the oldest messages are dropped,
+/// those of QoS 0 first.
 #[derive(Debug, Clone, Copy)]
 pub struct OfflineLimits {
     /// Their number.
     pub messages: usize,
     /// Their bytes. A single message may be larger.
     pub bytes: usize,
-    /// Whether messages of QoS 0 are stored too.
+    /// Whether all messages of QoS 0 are stored too.
     pub qos0: bool,
 }
 
@@ -47,8 +50,6 @@ pub(crate) struct Outbound {
     pub(crate) budget: Arc<Budget>,
     pub(crate) limits: OfflineLimits,
     pub(crate) is_online: bool,
-    /// The publisher of the message that is being offered is told that this session has it, so it is stored at any QoS.
-    pub(crate) is_promised: bool,
     is_persistent: bool,
     receive_maximum: usize,
     window: Window,
@@ -59,6 +60,8 @@ pub(crate) struct Outbound {
     /// The number of the oldest of them. It counts all that have left the backlog.
     first: u64,
     backlog_bytes: usize,
+    /// The part of them that has QoS 0.
+    fire_bytes: usize,
     /// Only in a persistent session.
     history: Option<Box<History>>,
     confirmations: Confirmations,
@@ -74,7 +77,6 @@ impl Outbound {
             budget,
             limits,
             is_online: false,
-            is_promised: false,
             is_persistent: false,
             receive_maximum: 0,
             window: Window::default(),
@@ -82,6 +84,7 @@ impl Outbound {
             backlog: VecDeque::new(),
             first: 0,
             backlog_bytes: 0,
+            fire_bytes: 0,
             history: None,
             confirmations: Confirmations::default(),
             tracker: None,
@@ -126,11 +129,12 @@ impl Outbound {
         }
     }
 
-    /// Announces that the next `messages` calls of [`Self::send`] have this confirmation token.
+    /// Announces that the next `messages` messages have this confirmation token.
     pub(crate) fn begin_run(&mut self, confirm: Option<u64>, messages: usize) {
         self.confirmations.open(confirm, messages);
     }
 
+    /// The client must be connected.
     #[inline]
     pub(crate) fn send(
         &mut self,
@@ -140,9 +144,6 @@ impl Outbound {
         out: &mut BytesMut,
         now: Instant,
     ) {
-        if !self.is_online {
-            return self.store(message, confirm, session, now);
-        }
         let id = if message.qos == Qos::Zero { 0 } else { self.window.next_id() };
         if !self.encoder.write_head(message, id, false, out, now) {
             return self.drop_one(confirm, session);
@@ -160,37 +161,10 @@ impl Outbound {
         // The copies of one large message for many clients must not use up the queue memory.
         let is_kept = self.is_persistent && message.payload.len() <= self.budget.free() / 2;
         let copy = if is_kept { Stored::new(message, &self.budget) } else { None };
-        self.window.push(InFlight { id, awaits, confirm, copy });
+        self.window.push(InFlight { id, awaits, confirm, copy, share: None });
     }
 
-    fn store(&mut self, message: &Message<'_>, confirm: Option<u64>, session: &mut impl Session, now: Instant) {
-        // Offline sessions leave half of the queue memory to the connected clients.
-        let spare = self.budget.free().saturating_sub(self.budget.limit() / 2);
-        let is_kept = (message.qos != Qos::Zero || self.limits.qos0 || self.is_promised) && spare > 0;
-        // A backlog stops growing when it is as large as what is left, so that one session cannot take it all.
-        let max_bytes = self.limits.bytes.min(spare.max(self.backlog_bytes));
-        let Some(copy) = is_kept.then(|| Stored::new(message, &self.budget)).flatten() else {
-            return self.evict(message, confirm, session, now);
-        };
-        // A session that has moved brings all that was queued for it, which may be more than the limit.
-        let max_messages = self.limits.messages.max(self.backlog.len());
-        while (self.backlog.len() >= max_messages || self.backlog_bytes + copy.bytes() > max_bytes)
-            && let Some((oldest, confirm)) = self.pop_backlog()
-        {
-            self.evict(&oldest.message(), confirm, session, now);
-        }
-        self.backlog_bytes += copy.bytes();
-        self.backlog.push_back((copy, confirm));
-    }
-
-    fn pop_backlog(&mut self) -> Option<(Arc<Stored>, Option<u64>)> {
-        let (copy, confirm) = self.backlog.pop_front()?;
-        self.first += 1;
-        self.backlog_bytes -= copy.bytes();
-        Some((copy, confirm))
-    }
-
-    fn drop_one(&mut self, confirm: Option<u64>, session: &mut impl Session) {
+    pub(crate) fn drop_one(&mut self, confirm: Option<u64>, session: &mut impl Session) {
         self.encoder.missed = self.encoder.missed.saturating_add(1);
         self.confirmations.settle(confirm, false, session);
         session.count_dropped(1);
@@ -228,6 +202,11 @@ impl Outbound {
         {
             session.write_payload(copy.payload, out);
         } else {
+            // Another member may be able to take what this client cannot.
+            if message.share.is_some_and(|ticket| session.hand_over(ticket, false)) {
+                return self.confirmations.settle(message.confirm, false, session);
+            }
+            message.share.into_iter().for_each(|ticket| session.release_share(ticket));
             return self.drop_one(message.confirm, session);
         }
         self.window.push(message);
@@ -246,6 +225,7 @@ impl Outbound {
         let message = self.window.remove(kind, id);
         if let Some(message) = &message {
             self.confirmations.settle(message.confirm, accepted, session);
+            message.share.into_iter().for_each(|ticket| session.release_share(ticket));
             if let Some((history, copy)) = self.history.as_mut().zip(message.copy.as_ref()) {
                 history.note_acknowledged(copy.mark.process, copy.mark.time);
             }
@@ -260,7 +240,7 @@ impl Outbound {
         if kind == packet::PUBREC && accepted {
             let is_known = message.or_else(|| self.window.remove(packet::PUBCOMP, id)).is_some();
             if is_known {
-                self.window.push(InFlight { id, awaits: packet::PUBCOMP, confirm: None, copy: None });
+                self.window.push(InFlight { id, awaits: packet::PUBCOMP, confirm: None, copy: None, share: None });
             }
             let reason = if is_known { Reason::Success } else { Reason::PacketIdentifierNotFound };
             write::ack(packet::PUBREL, self.encoder.version, id, reason, out);

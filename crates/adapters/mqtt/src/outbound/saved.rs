@@ -29,7 +29,7 @@ impl Outbound {
     pub(crate) fn restore_backlog(&mut self, record: &Record) {
         self.encoder.missed = record.missed;
         self.backlog = record.messages.iter().map(|(_, copy)| (Arc::clone(copy), None)).collect();
-        self.backlog_bytes = self.backlog.iter().map(|(copy, _)| copy.bytes()).sum();
+        self.count_backlog();
     }
 
     /// Lets the other members hear when the client acknowledges a restored message of a shared subscription.
@@ -66,7 +66,7 @@ impl Outbound {
             if get_flag(input)? {
                 copy = Message::get(input, clock, |message| Stored::new(message, &self.budget))?;
             }
-            Ok(InFlight { id, awaits, confirm: None, copy })
+            Ok(InFlight { id, awaits, confirm: None, copy, share: None })
         })?;
         if messages.len() > MAX_IN_FLIGHT {
             return Err(Malformed);

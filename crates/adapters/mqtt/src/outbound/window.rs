@@ -1,6 +1,7 @@
 //! The messages of QoS 1 and 2 that the client has not fully acknowledged.
 
 use std::collections::VecDeque;
+use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use crate::message::Stored;
@@ -13,6 +14,8 @@ pub(super) struct InFlight {
     pub(super) confirm: Option<u64>,
     /// Only in a persistent session, and only until the PUBREC.
     pub(super) copy: Option<Arc<Stored>>,
+    /// The ticket of a message that another member of its shared subscription can get.
+    pub(super) share: Option<NonZeroU64>,
 }
 
 impl InFlight {
@@ -50,6 +53,11 @@ impl Window {
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &InFlight> {
         self.messages.iter()
+    }
+
+    /// The caller must not change its copy.
+    pub(super) fn last_mut(&mut self) -> Option<&mut InFlight> {
+        self.messages.back_mut()
     }
 
     /// The bytes of all copies.

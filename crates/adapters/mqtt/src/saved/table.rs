@@ -150,11 +150,10 @@ impl Table {
         let mut arrivals = arrivals.into_iter();
         let messages = get_list(input, |input| {
             let number = input.try_get_u64()?;
-            let has_room = serial != 0 && budget.free() > budget.limit() / 2;
             let mark = marks.next().unwrap_or_default();
             let arrived_ms = arrivals.next().unwrap_or(RESTORED);
             let copy = |message: &Message<'_>| {
-                has_room.then(|| Stored::new(&Message { mark, arrived_ms, ..*message }, budget))?
+                (serial != 0).then(|| Stored::offline(&Message { mark, arrived_ms, ..*message }, budget))?
             };
             Ok((number, Message::get(input, clock, copy)?))
         })?;

@@ -1,4 +1,4 @@
-use sinew_core::session::Codec;
+use sinew_core::session::{Codec, Item, Messages};
 
 use crate::support::{Server, connect_v3, connect_v5, entry, packet};
 
@@ -107,4 +107,34 @@ fn many_subscriptions_are_spread_over_several_reads() {
     assert_eq!(server.read(&first), Ok(0));
     server.codec.go_offline();
     assert!(!server.codec.is_paused());
+}
+
+/// Delivers a message of an SDK to an offline session for each letter. Capitals have QoS 1.
+fn queued_of(letters: &str) -> String {
+    let mut server = Server::connected(&connect_v3());
+    server.send(0x82, b"\0\x01\0\x01#\x01");
+    server.codec.go_offline();
+    for letter in letters.bytes() {
+        let Server { codec, session, output, now } = &mut server;
+        let (subscriptions, entries) = (&session.subscriptions.clone(), &entry(&[], &[letter]));
+        let durable = letter.is_ascii_uppercase();
+        let run = Messages { topic: "/", subscriptions, entries, count: 1, durable, ..Messages::default() };
+        codec.write(Item::Messages(Messages { reaches_offline: true, ..run }), session, output, *now);
+    }
+
+    let mut moved = Server::restored(&server.saved(), server.clock()).unwrap();
+    moved.resume(&connect_v3());
+
+    let (mut output, mut payloads) = (moved.output.split_off(4), String::new());
+    while let Some(&len) = output.get(1) {
+        payloads.extend(output.split_to(2 + usize::from(len)).last().copied().map(char::from));
+    }
+    payloads
+}
+
+#[test]
+fn level_fire_never_takes_the_place_of_another_level_in_an_offline_queue() {
+    // The queue holds two messages.
+    let queued = ["abc", "Abcd", "aBcd", "AbC", "abCD", "ABc", "ABcD"].map(queued_of);
+    assert_eq!(queued, ["bc", "Ad", "Bd", "AC", "CD", "AB", "BD"]);
 }

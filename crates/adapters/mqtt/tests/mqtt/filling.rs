@@ -1,5 +1,6 @@
 //! A session beside a stream, in virtual time.
 
+mod exact;
 mod sharing;
 
 use std::sync::Arc;
@@ -155,10 +156,15 @@ impl World {
             let Server { codec, session, output, now } = &mut self.server;
             codec.write_held(session, output, *now);
             while let Some(&len) = self.server.output.get(1) {
-                if let [0x32 | 0x3a, .., high, low, payload] = self.server.output.split_to(2 + usize::from(len))[..] {
-                    self.got.push(payload);
-                    self.server.read(&packet(0x40, &[high, low])).unwrap();
-                }
+                let answer = match self.server.output.split_to(2 + usize::from(len))[..] {
+                    [kind @ (0x32 | 0x3a | 0x34), .., high, low, payload] => {
+                        self.got.push(payload);
+                        packet(if kind == 0x34 { 0x50 } else { 0x40 }, &[high, low])
+                    }
+                    [0x62, _, high, low] => packet(0x70, &[high, low]),
+                    _ => continue,
+                };
+                self.server.read(&answer).unwrap();
             }
         }
     }

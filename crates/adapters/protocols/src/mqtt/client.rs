@@ -48,6 +48,7 @@ pub(super) enum Due {
 
 impl Client {
     pub(super) fn new(session: ClientSession, codec: MqttCodec, saver: Saver) -> Box<Self> {
+        session.queue().serve_mqtt();
         let now = Instant::now();
         Box::new(Self { session, codec, saver, filling: None, offline_since: now, grace_until: now })
     }
@@ -256,6 +257,7 @@ impl Client {
 
     /// Ends the session, after its will.
     pub(super) async fn finish(mut self: Box<Self>) {
+        self.codec.hand_over(true, &mut self.session);
         self.session.count_dropped(self.codec.stored() as u64);
         self.saver.remove();
         self.finish_session().await;
@@ -263,6 +265,8 @@ impl Client {
 
     /// Ends the session in favour of another with its key.
     pub(super) async fn give_way(mut self: Box<Self>) {
+        self.codec.hand_over(true, &mut self.session);
+
         // What a recovered session holds is a copy, or has been counted as missed by the nodes that published it.
         if !self.is_recovered() {
             self.session.count_dropped(self.codec.stored() as u64);

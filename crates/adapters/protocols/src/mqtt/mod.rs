@@ -7,7 +7,7 @@
 //! | `client`, `sessions` | a session without a connection |
 //! | `wills` | publishing and storing a will, unless its client is back |
 //! | `withdraw` | keeping messages out of the store that their client sends again elsewhere |
-//! | `saver`, `records`, `file` | saving sessions |
+//! | `saver`, `records`, `file`, `barrier` | saving sessions |
 //! | `send`, `receive` | moving them to another node |
 //! | `backup`, `backups`, `compare` | recovering them when a node fails, and finding their copies when it returns |
 //! | `fill` | reading from the store what they have missed |
@@ -15,6 +15,7 @@
 
 mod backup;
 mod backups;
+mod barrier;
 mod channel;
 mod claims;
 mod client;
@@ -155,6 +156,8 @@ impl MqttServer {
         export("mqtt_sessions_recovered", "MQTT sessions continued after a failure of their node", &all.recovered);
         export("mqtt_sessions_not_restored", "Saved MQTT sessions that this node has refused", &all.not_restored);
         export("mqtt_save_failures", "Failed writes of the file of MQTT sessions", &all.save_failures);
+        let help = "Times that MQTT messages of QoS 2 were sent before their sessions were known to be saved";
+        export("mqtt_save_timeouts", help, &self.sessions.barrier.timeouts);
         export("mqtt_backups_refused", "Backups of other nodes' MQTT sessions that were cut off", &all.backups_refused);
     }
 
@@ -182,7 +185,7 @@ impl MqttServer {
         let (end, request) = loop {
             let moved = withdraw::moved(&self.context, &self.sessions.wills, &self.sessions.members, &mut client);
             let Client { codec, session, saver, filling, .. } = &mut *client;
-            let codec = &mut Saving { codec, saver, filling: filling.as_deref_mut() };
+            let codec = &mut Saving { codec, saver, filling: filling.as_deref_mut(), barrier: &self.sessions.barrier };
             let request = tokio::select! {
                 // Read the input first: it may hold the DISCONNECT of a client that has already reconnected.
                 biased;

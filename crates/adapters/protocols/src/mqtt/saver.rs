@@ -1,5 +1,6 @@
 //! Keeps the record of one session up to date.
 
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -10,6 +11,7 @@ use sinew_mqtt::{MqttCodec, Progress};
 use sinew_wire::Refusal;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
+use super::barrier::SaveBarrier;
 use super::fill::Filling;
 use super::key::Key;
 use super::records::{Records, clock};
@@ -114,6 +116,7 @@ pub(super) struct Saving<'a> {
     pub(super) codec: &'a mut MqttCodec,
     pub(super) saver: &'a mut Saver,
     pub(super) filling: Option<&'a mut Filling>,
+    pub(super) barrier: &'a SaveBarrier,
 }
 
 impl Codec for Saving<'_> {
@@ -137,6 +140,19 @@ impl Codec for Saving<'_> {
 
     fn realm_answered(&mut self, is_known: bool) {
         self.codec.realm_answered(is_known);
+    }
+
+    #[inline]
+    fn before_output(&mut self) -> Option<Pin<Box<dyn Future<Output = ()> + Send + '_>>> {
+        if !self.codec.must_save_first() {
+            return None;
+        }
+
+        self.saver.save(self.codec);
+        Some(Box::pin(async move {
+            self.barrier.pass().await;
+            self.codec.note_saved();
+        }))
     }
 
     fn write(&mut self, item: Item<'_>, session: &mut impl Session, output: &mut BytesMut, now: Instant) {

@@ -13,6 +13,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
 use super::backups::Backups;
+use super::barrier::SaveBarrier;
 use super::claims::Claims;
 use super::client::{Client, Due};
 use super::fill::Filler;
@@ -47,6 +48,7 @@ pub(super) struct Sessions {
     pub(super) config: MqttConfig,
     pub(super) registry: Arc<Registry>,
     pub(super) records: Arc<Records>,
+    pub(super) barrier: SaveBarrier,
     pub(super) backups: Backups,
     pub(super) members: Arc<Members>,
     pub(super) claims: Arc<Claims>,
@@ -82,6 +84,7 @@ impl Sessions {
             context: Arc::clone(context),
             backups: Backups::new(&config.budget, context.limits.max_clients),
             config,
+            barrier: SaveBarrier::new(&records, &claims),
             wills: Wills::new(context, &claims, &members, &records, &registry),
             registry,
             records,
@@ -250,6 +253,7 @@ impl Sessions {
         client.codec.go_offline();
         client.session.queue().block_reported(false);
         client.session.set_disconnected();
+        client.codec.hand_over(false, &mut client.session);
         hold.set_disconnected();
         Box::pin(withdraw::at_end(&self.context, &self.wills, &mut client, &hold, request.is_some())).await;
         if let Some(Request::Takeover(Takeover { fate: Fate::GiveWay, .. })) = request {

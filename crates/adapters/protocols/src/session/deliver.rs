@@ -63,7 +63,9 @@ impl ClientSession {
             let pop = if self.overlap.is_some() { SessionQueue::pop } else { SessionQueue::pop_mixed };
             match pop(&self.queue, codec.room().min(ITEM_MESSAGES), WRITE_BYTES, now) {
                 Some(Queued::Messages { slice, subscriptions, confirm }) => {
-                    if C::COPY_PER_SUBSCRIPTION && subscriptions.len() > 1 {
+                    if let Some(token) = confirm.filter(|_| !slice.is_acked()) {
+                        self.write_reported(slice, &subscriptions, token, codec, output, now);
+                    } else if C::COPY_PER_SUBSCRIPTION && subscriptions.len() > 1 {
                         self.copies = Some(Box::new(Copies::new(slice, subscriptions, confirm)));
                     } else {
                         self.write_messages(slice, &subscriptions, confirm, codec, output, now);
@@ -96,6 +98,23 @@ impl ClientSession {
         true
     }
 
+    /// Passes messages to an offline codec, and tells their publisher how many of them it has queued.
+    fn write_reported(
+        &mut self,
+        slice: Slice,
+        subscriptions: &[u32],
+        token: u64,
+        codec: &mut impl Codec,
+        output: &mut BytesMut,
+        now: Instant,
+    ) {
+        let messages = slice.messages() as u64;
+        self.write_messages(slice, subscriptions, None, codec, output, now);
+
+        let (unwanted, refused) = (u64::from(self.unwanted), u64::from(self.refused));
+        self.queue.report(token, messages - unwanted - refused, refused);
+    }
+
     fn write_messages(
         &mut self,
         mut slice: Slice,
@@ -105,6 +124,7 @@ impl ClientSession {
         output: &mut BytesMut,
         now: Instant,
     ) {
+        (self.item_start, self.unwanted, self.refused) = (0, 0, 0);
         if let Some(overlap) = &mut self.overlap {
             let Some(rest) = overlap.pass(slice) else { return };
             slice = rest;
@@ -126,7 +146,8 @@ impl ClientSession {
         let expires = slice.run().expires;
         let received = Some(slice.run().received);
         let durable = slice.run().origin.instance == DURABLE_INSTANCE;
-        let reported = slice.run().ack.is_some() && confirm.is_none() && !retained;
+        // A node of release 0.2.0 marks no run, and its publishers count on a session that their report names.
+        let reaches_offline = !retained && (slice.run().reaches_offline || slice.run().ack.is_some());
         // An instance is random, so the sums of two publishers are far apart.
         let mut next = slice.run().origin.instance.wrapping_add(slice.first_seq());
 
@@ -144,13 +165,19 @@ impl ClientSession {
                 origin,
                 retained,
                 durable,
-                reported,
+                reaches_offline,
                 received,
                 expires,
                 confirm,
             };
             codec.write(Item::Messages(messages), self, output, now);
             declined += std::mem::take(&mut self.declined);
+            self.item_start += count as u32;
+        }
+
+        if let Some(shares) = self.shares.as_mut().filter(|shares| shares.has_issued()) {
+            let member = subscriptions.first().and_then(|number| self.subscriptions.member(*number));
+            shares.keep(slice.clone(), member, confirm, &self.queue);
         }
 
         let count = slice.messages();
@@ -166,6 +193,7 @@ impl ClientSession {
         match subscriptions.first().and_then(|number| self.subscriptions.former_members.get(number)) {
             Some(member) => self.queue.give_back(member, slice, confirm),
             None => {
+                self.unwanted += declined as u32;
                 self.count_dropped(declined as u64);
                 confirm.into_iter().for_each(|token| self.confirm(token));
             }

@@ -14,6 +14,7 @@ mod requests;
 mod resume;
 mod runs;
 mod settle;
+mod shares;
 mod single;
 mod statistics;
 mod subscriptions;
@@ -22,6 +23,7 @@ mod warnings;
 mod will;
 
 use std::fmt::Display;
+use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -31,7 +33,7 @@ use futures::future::OptionFuture;
 use sinew_access::Verb;
 use sinew_connection::End;
 use sinew_core::Limits;
-use sinew_core::session::{Publish, PublishOptions, Session, Subscribe};
+use sinew_core::session::{NotQueued, Publish, PublishOptions, Session, Subscribe};
 use sinew_observe::{CloseReason, DropReason};
 use sinew_peers::{ClientEntry, ClientEvent};
 use sinew_pubsub::{Origin, Patience, Queued, SessionQueue, Submission};
@@ -50,6 +52,7 @@ use self::presence::Presence;
 use self::requests::Requests;
 pub(crate) use self::requests::{NO_RESPONDERS, find_header, reply_message};
 use self::runs::Runs;
+use self::shares::SentShares;
 pub(crate) use self::subscriptions::Patterns;
 use self::subscriptions::Subscriptions;
 use self::warnings::{Loss, Warnings};
@@ -83,6 +86,13 @@ pub(crate) struct ClientSession {
     copies: Option<Box<Copies>>,
     /// How many messages of the current item the codec did not write, because their subscription had ended.
     declined: usize,
+    /// How many messages of the current slice come before the current item.
+    item_start: u32,
+    /// How many messages of the current slice an offline codec has not wanted, and how many it has had no room for.
+    unwanted: u32,
+    refused: u32,
+    /// Only for an MQTT client with a shared subscription.
+    shares: Option<Box<SentShares>>,
     payloads: Payloads,
     unblocked: Arc<Notify>,
     phase: Phase,
@@ -182,6 +192,10 @@ impl ClientSession {
             queue,
             copies: None,
             declined: 0,
+            item_start: 0,
+            unwanted: 0,
+            refused: 0,
+            shares: None,
             payloads: Payloads::Copied,
             phase: Phase::Serving,
             warnings,
@@ -577,6 +591,23 @@ impl Session for ClientSession {
 
     fn decline(&mut self, messages: usize) {
         self.declined = messages;
+    }
+
+    fn not_queued(&mut self, why: NotQueued) {
+        let count = if why == NotQueued::Unwanted { &mut self.unwanted } else { &mut self.refused };
+        *count += 1;
+    }
+
+    fn keep_share(&mut self, index: usize) -> Option<NonZeroU64> {
+        self.shares.get_or_insert_default().issue(self.item_start as usize + index)
+    }
+
+    fn release_share(&mut self, ticket: NonZeroU64) {
+        self.shares.iter_mut().for_each(|shares| shares.release(ticket));
+    }
+
+    fn hand_over(&mut self, ticket: NonZeroU64, is_ending: bool) -> bool {
+        self.shares.as_mut().is_some_and(|shares| shares.hand_over(ticket, is_ending, &self.queue))
     }
 
     fn count_dropped(&mut self, messages: u64) {

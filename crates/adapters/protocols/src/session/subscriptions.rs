@@ -118,6 +118,11 @@ impl Subscriptions {
         numbers.iter().copied().filter(takes_own).collect()
     }
 
+    /// A member of a queue group, which may have ended.
+    pub(super) fn member(&self, number: u32) -> Option<Arc<Subscription>> {
+        self.active.lock().get(&number).or_else(|| self.former_members.get(&number)).cloned()
+    }
+
     pub(super) fn pattern(&self, number: u32) -> Option<Pattern> {
         self.active.lock().get(&number).map(|subscription| subscription.pattern().clone())
     }

@@ -384,6 +384,9 @@ impl Session {
         }
         let may_resume = self.may_resume(end);
         let parting = self.parting(end);
+        if self.draining && matches!(parting, Parting::Moving) {
+            self.subscriptions.send_away();
+        }
         let Self { context, client, outgoing, calls, publisher, mut subscriptions, requests, mut endpoint, .. } = self;
         debug!(session = client.session, ?end, "session ends");
         let unwritten = calls.close();

@@ -4,6 +4,7 @@ use std::time::Instant;
 use hashbrown::HashMap;
 use sinew_connection::{End, Outgoing, TIME_SLICE, clock};
 use sinew_core::Interval;
+use sinew_link::Transport;
 use sinew_pubsub::{ClientState, Origin, Subscription, SubscriptionSpec};
 use sinew_topic::Pattern;
 use sinew_wire::{Control, Limit, Refusal, Subscribe};
@@ -89,6 +90,10 @@ impl Subscriptions {
             ..SubscriptionSpec::new(number, pattern)
         };
         let confirm = || self.outgoing.control(&Control::Subscribed { subscription: number });
+        // A client in this process ends with the node.
+        if self.client.endpoint.transport != Transport::Memory.as_str() {
+            self.context.pubsub.set_roaming(&self.state, &self.origin);
+        }
         let client = (&*self.origin, position);
         Ok(self.context.pubsub.resume(spec, client, &self.state, now, confirm)?)
     }
@@ -134,6 +139,11 @@ impl Subscriptions {
             self.in_groups -= usize::from(subscription.group().is_some());
         }
         self.outgoing.control(&Control::Unsubscribed { subscription: number, refusal });
+    }
+
+    /// Makes reports count the subscriptions until the client has them again on another node.
+    pub(super) fn send_away(&self) {
+        self.active.values().for_each(|subscription| self.context.pubsub.send_away(subscription));
     }
 
     /// Ends all subscriptions, or suspends them if the client may come back and ask what it has missed.

@@ -61,6 +61,8 @@ pub struct Arrival<'a> {
     pub ttl_ms: u64,
     /// When that time ends, if the wait in the uplink is known.
     pub expiry: Option<clock::Stamp>,
+    /// See [`Run::reaches_offline`](crate::Run::reaches_offline).
+    pub reaches_offline: bool,
     /// At level acked: the `first_seq` that its result will have, and the time for that.
     pub result: Option<(u64, Duration)>,
 }
@@ -150,7 +152,7 @@ impl FarSide {
     /// # Errors
     /// The entries are malformed.
     pub fn publish(&mut self, arrival: Arrival<'_>, now: Instant) -> Result<(), Refusal> {
-        let Arrival { instance, group, topic, first_seq, entries, ttl_ms, expiry, result } = arrival;
+        let Arrival { instance, group, topic, first_seq, entries, ttl_ms, expiry, reaches_offline, result } = arrival;
         let mut summary = entry::validate(entries, &EntryLimits { payload: MAX_LARGE_PAYLOAD, headers: MAX_HEADERS })?;
         // The same message may also have come for other subscribers.
         summary.any_id &= group.is_none();
@@ -169,6 +171,7 @@ impl FarSide {
         });
         let mut run = publisher.run(topic, entries, summary, first_seq, ttl_ms, now);
         run.expire_by(expiry);
+        run.reaches_offline = reaches_offline;
         let (wants, (token, deadline)) = (result.map(|_| Wants::Confirmed), result.unwrap_or_default());
         let submission = Submission { run, wants, deadline, retain: false, require_subscribers: false };
         publisher.submit_to(submission, Audience::Realm, token, now);

@@ -90,10 +90,13 @@ impl Publisher {
         let has_other_nodes = client.is_some() && !(route.remotes.is_empty() && route.away.is_empty());
         let needs_subscriber = requires_subscribers && route.stored.is_none();
         let lost = if client.is_some() { self.hub.realm.lost_on(route) + route.away.len() } else { 0 };
+        let groups = route.groups.iter().map(|group| &*group.name);
+        let awaited = if client.is_some() { self.hub.interest.awaited.count(route.topic.as_str(), groups) } else { 0 };
         let interest = self.hub.realm.interest();
 
         // If nobody could get the message now, a retry says as much as a new message would.
-        let has_audience = needs_subscriber || route.subscribers() > 0 || lost > 0 || interest != RealmInterest::Known;
+        let has_audience =
+            needs_subscriber || route.subscribers() > 0 || lost + awaited > 0 || interest != RealmInterest::Known;
         let is_in_doubt = |first: &&FirstAttempt| match &first.achievement {
             _ if !has_audience => false,
             _ if first.was_forwarded && has_other_nodes => true,
@@ -110,8 +113,9 @@ impl Publisher {
         }
         Shortfall {
             dropped: u64::from(new) * route.away.iter().map(|(_, to)| to.expected()).sum::<u64>(),
-            unknown: unknown + u64::from(new) * (lost - route.away.len()) as u64,
+            unknown: unknown + u64::from(new) * (lost - route.away.len() + awaited) as u64,
             interest,
+            needs_subscriber,
         }
     }
 

@@ -19,7 +19,8 @@ pub enum Queued {
         /// The numbers of the subscriptions that match. Shares of queue groups, retained values and thinned messages
         /// come separately for each subscription.
         subscriptions: Arc<[u32]>,
-        /// The token for [`ClientState::confirm`](crate::ClientState::confirm), at level acked.
+        /// The token for [`ClientState::confirm`](crate::ClientState::confirm), at level acked. An offline MQTT session
+        /// also gets one for a report: see [`SessionQueue::report`](crate::SessionQueue::report).
         confirm: Option<u64>,
     },
     /// Messages of a subscription were dropped.
@@ -33,6 +34,20 @@ pub enum Queued {
     Barrier(u64),
     /// The result of a run.
     Published(PublishResult),
+}
+
+/// What leaves a queue. It has no confirmation token yet.
+#[derive(Debug)]
+pub(crate) struct Popped {
+    pub(crate) queued: Queued,
+    /// See [`Item::awaits_reader`].
+    pub(crate) awaits_reader: bool,
+}
+
+impl From<Queued> for Popped {
+    fn from(queued: Queued) -> Self {
+        Self { queued, awaits_reader: false }
+    }
 }
 
 /// The subscriptions that a queued slice is for.
@@ -50,6 +65,15 @@ pub(crate) struct Item {
     pub(crate) feed: Arc<Feed>,
     /// The position in the order of arrival. The parts of a split item share it.
     pub(super) serial: u64,
+    /// Its publisher's report waits for the reader, which is an offline session and may have no room for it.
+    pub(super) awaits_reader: bool,
+}
+
+impl Item {
+    /// The slice of an item that leaves the queue in another way than to its reader.
+    pub(crate) fn into_slice(self) -> Slice {
+        if self.awaits_reader { self.slice } else { self.slice.requeued() }
+    }
 }
 
 impl Batch for Item {
@@ -62,7 +86,7 @@ impl Batch for Item {
     }
 
     fn split_front(&mut self, n: usize) -> Self {
-        Self { slice: self.slice.split_front(n), feed: Arc::clone(&self.feed), serial: self.serial }
+        Self { slice: self.slice.split_front(n), feed: Arc::clone(&self.feed), ..*self }
     }
 
     fn messages_within(&self, bytes: usize) -> usize {

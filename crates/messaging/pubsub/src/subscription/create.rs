@@ -76,6 +76,7 @@ impl Subscription {
             claimed: AtomicU64::new(0),
             load: Load::default(),
             counted_silent: AtomicBool::new(false),
+            is_listed: AtomicBool::new(false),
             suspended: AtomicBool::new(false),
             state: Mutex::new(state),
         }

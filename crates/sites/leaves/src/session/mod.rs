@@ -160,8 +160,9 @@ impl Session {
         (!self.finish.is_wanted && !self.has_parted()).then(|| self.pipe.received())
     }
 
-    /// Continues on a new connection, to an end that has `received` this many parts.
-    pub(crate) fn attach(&mut self, channel: Channel, received: u64) -> Result<(), Violation> {
+    /// Continues on a new connection, to an end with these `features` that has `received` this many parts.
+    pub(crate) fn attach(&mut self, channel: Channel, features: u64, received: u64) -> Result<(), Violation> {
+        self.outflow.is_current_release = features & sinew_uplink::message::RELEASE_0_3_0 != 0;
         let now = Instant::now();
         self.pipe.resume(received)?;
         self.pipe.ping();

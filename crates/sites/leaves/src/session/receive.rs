@@ -180,6 +180,7 @@ impl Session {
                 entries,
                 ttl_ms,
                 expiry,
+                reaches_offline: source.reaches_offline(),
                 result,
             };
             self.outflow.far.publish(arrival, now).map_err(Violation::new)?;

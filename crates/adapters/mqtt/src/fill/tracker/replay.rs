@@ -51,7 +51,7 @@ impl Tracker {
         reading.turn = Some(Turn { stream: stream.clone(), asked_ms: date, until_ms: gap.until_ms, page: None });
 
         // It starts early enough to meet each delivered message. One that is left over could hide an equal one.
-        let from_ms = gap.from_ms.saturating_sub(2 * SKEW_MS);
+        let from_ms = gap.from_ms.min(self.exact.unmet_ms()).saturating_sub(2 * SKEW_MS);
         let lane = reading.lanes.get(&stream)?;
         let shares = reading.unclaimed(gap.from_ms..gap.until_ms);
         let groups = reading.groups.clone();
@@ -99,7 +99,8 @@ impl Tracker {
     }
 
     pub(crate) fn step(&mut self, session: &impl Session, budget: &Arc<Budget>, now: Instant) -> Option<Step> {
-        let step = self.gap.as_mut()?.step(&mut self.recent, session, now);
+        let step = self.gap.as_mut()?.step(&mut self.recent, &mut self.exact, session, now);
+        self.changes += u64::from(self.exact.is_unsaved);
         match &step {
             Some(Step::Fill(_, _, None)) => self.filled += 1,
             Some(Step::Met(print, date)) => self.sent.push(*print, *date, budget),

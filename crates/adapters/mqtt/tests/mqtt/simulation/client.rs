@@ -27,8 +27,8 @@ pub(super) struct Subscriber {
     pub(super) away_until: u64,
     /// The messages that it had got when it resumed a copy of its session that did not know of their delivery.
     pub(super) unknown_to_a_copy: BTreeSet<usize>,
-    /// The messages that it lacked on its return, and after which enough others were published to fill its queue.
-    pub(super) pushed_out: BTreeSet<usize>,
+    /// The messages that were on their way to it when its node crashed.
+    pub(super) cut_short: BTreeSet<usize>,
     /// The numbers of its messages.
     pub(super) got: Vec<usize>,
     unreleased: BTreeSet<[u8; 2]>,
@@ -41,7 +41,7 @@ impl Subscriber {
             node: None,
             away_until: 0,
             unknown_to_a_copy: BTreeSet::new(),
-            pushed_out: BTreeSet::new(),
+            cut_short: BTreeSet::new(),
             got: Vec::new(),
             unreleased: BTreeSet::new(),
         }

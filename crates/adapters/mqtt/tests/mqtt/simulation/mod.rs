@@ -56,6 +56,7 @@ fn sessions_keep_their_promise() {
 #[test]
 fn rare_runs_keep_the_promise_too() {
     let runs = [
+        (70, "a returning copy with a fast clock has queued messages of QoS 2 that were replayed"),
         (1_219, "a returning copy has queued shared messages that were replayed"),
         (1_591, "one member has queued what another member replays"),
         (4_789, "a withdrawn message comes twice to a session whose queue is full"),
@@ -74,17 +75,10 @@ fn rare_runs_keep_the_promise_too() {
         (100_889, "a member reads its gap on a node with a slow clock, before the node has the store's date"),
         (104_705, "a new copy reads from before its subscription, before the node has the store's date"),
         (112_895, "a node with a slow clock dates a fault, and the member then moves"),
+        (114_011, "a fast clock makes a message of QoS 2 look newer than the crash of the node that has sent it"),
         (221_849, "a fast clock dates a queued message, and the client returns at that date"),
     ];
     for (seed, story) in runs {
         assert_eq!(promise::check(&World::run(seed)), Ok(()), "SINEW_SEEDS={seed}: {story}");
     }
-}
-
-/// The record in a backup is a few seconds old, and a clock that is an hour ahead makes another copy's message of QoS 2
-/// look newer than the crash. So the client gets that message twice.
-#[test]
-#[ignore = "known fault: a crash and a fast clock can repeat a message of QoS 2"]
-fn known_fault_a_fast_clock_repeats_qos_2() {
-    assert_eq!(promise::check(&World::run(114_011)), Ok(()));
 }

@@ -16,7 +16,7 @@ use crate::exercise::{Recorder, Server, config};
 /// The store's date at the start.
 pub(super) const EPOCH_MS: u64 = 1_800_000_000_000;
 /// The most messages that wait for a client that is offline.
-pub(super) const OFFLINE_QUEUE: usize = 20;
+const OFFLINE_QUEUE: usize = 20;
 /// A node asks for the store's date this often.
 const ROUND_MS: u64 = 5_000;
 const ROUNDS_TO_SETTLE: usize = 6;
@@ -205,6 +205,7 @@ impl Node {
             }
 
             server.codec.save_messages(record);
+            server.codec.note_saved();
             *saved = Some(progress);
         }
     }

@@ -60,10 +60,10 @@ fn check_subscriber(world: &World, subscriber: &Subscriber, stored: &BTreeSet<us
         }
     }
 
-    // Messages of QoS 2 are not replayed, so a fault or a full queue can lose them, but nothing else may.
-    let is_owed = |number: &usize| world.faults == 0 && is_exact(*number) && !subscriber.pushed_out.contains(number);
+    // A message of QoS 2 is not replayed if it may have been sent. Copies that merge can doubt further ones.
+    let is_owed = |number: &usize| world.faults <= 1 && is_exact(*number) && !subscriber.cut_short.contains(number);
     if let Some(number) = stored.difference(&got).find(|number| is_owed(number)) {
-        return Err(format!("lacks message {number} of QoS 2, without a fault"));
+        return Err(format!("lacks message {number} of QoS 2, which was never sent"));
     }
 
     for &number in stored.iter().filter(|number| !is_echo(**number) && !is_exact(**number)) {

@@ -8,7 +8,7 @@ use sinew_mqtt::fill::{Acknowledged, Found};
 use sinew_mqtt::saved::{Clock, Link, Seen};
 
 use super::client::{Kind, Published, Publisher, Subscriber};
-use super::node::{EPOCH_MS, Node, OFFLINE_QUEUE, Records};
+use super::node::{EPOCH_MS, Node, Records};
 use super::{Dice, STEP_MS};
 use crate::support::{Server, connect_v3};
 
@@ -190,7 +190,11 @@ impl World {
                 self.nodes[node].is_cut_off |= matches!(event, Event::Cut(_));
                 if matches!(event, Event::Crash(_)) {
                     self.nodes[node].is_up = false;
-                    self.nodes[node].sessions.clear();
+                    for (index, mut session) in std::mem::take(&mut self.nodes[node].sessions) {
+                        let mut unread = Subscriber::new(self.subscribers[index].kind);
+                        unread.receive(&mut session.server.output);
+                        self.subscribers[index].cut_short.extend(unread.got);
+                    }
                     self.nodes[node].backup.clear();
                     self.subscribers.iter_mut().for_each(|subscriber| _ = subscriber.node.take_if(|at| *at == node));
                     self.publishers.iter_mut().for_each(|publisher| _ = publisher.node.take_if(|at| *at == node));
@@ -275,8 +279,6 @@ impl World {
         let mut session = host.sessions.remove(&index).unwrap_or_else(|| host.create(&subscriber.connect(), now));
 
         subscriber.node = Some(node);
-        let waiting = (0..self.published.len()).filter(|number| !subscriber.got.contains(number));
-        subscriber.pushed_out.extend(waiting.rev().skip(OFFLINE_QUEUE));
         subscriber.unknown_to_a_copy.extend(subscriber.got.iter().filter(|number| !session.delivered.contains(number)));
         session.status.used_ms = Seen::connection(session.status.used_ms).next(host.clock.date(now));
         session.server.resume(&subscriber.connect());

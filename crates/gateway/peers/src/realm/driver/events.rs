@@ -9,7 +9,7 @@ use sinew_membership::{DownReason, Event, Interest, Key, Record, ServiceSummary,
 use sinew_pubsub::NodeInterest;
 use sinew_services::find::is_watching_flag;
 use sinew_topic::Pattern;
-use sinew_wire::PeerId;
+use sinew_wire::{Features, PeerId};
 use tracing::info;
 
 use super::Driver;
@@ -50,6 +50,7 @@ impl Driver {
         info!(peer = %peer.short(), name = Tag::Name.of(&record.info), epoch = record.info.epoch, region = %record.info.region, "a node is up");
         self.context.overlay.add_addresses(peer, &record.info.mesh);
         let remote = self.pubsub.add_remote(peer);
+        remote.set_features(Features(record.info.features));
         let inbound = self.pubsub.inbound(&remote);
         self.insert(Member::new(record, remote, inbound, self.context.calls.clone()));
     }
@@ -151,6 +152,7 @@ impl Driver {
 
         if known.is_some_and(|now| now.record().info.epoch != member.epoch) {
             self.note_restart(peer);
+            self.pubsub.await_subscribers_of(&member.remote);
         }
 
         if known.is_some_and(sinew_membership::Member::has_left) {
@@ -173,6 +175,7 @@ impl Driver {
     /// Ends an incarnation. Messages that are queued for it are dropped and counted.
     fn end(&self, member: Arc<Member>) {
         self.report_farewell(member.peer);
+        self.pubsub.forget_subscribers_of(&member.remote);
         self.pubsub.remove_remote(&member.remote);
         self.context.tasks.spawn(async move { member.retire().await });
     }
@@ -205,6 +208,9 @@ impl Driver {
         if reason == Some(DownReason::Failed) {
             self.pubsub.remote_away(&member.remote);
         } else {
+            if matches!(reason, Some(DownReason::Left | DownReason::Restarted)) {
+                self.pubsub.await_subscribers_of(&member.remote);
+            }
             self.pubsub.remove_remote(&member.remote);
         }
         if matches!(reason, Some(DownReason::Failed | DownReason::Restarted)) {
@@ -285,7 +291,9 @@ impl Driver {
                     self.overlooked.add(&self.pubsub, &member.remote, &pattern, interest, delay);
                 }
                 member.remote.knows(version);
-                if !self.pubsub.set_remote_interest(&member.remote, &pattern, interest) {
+                if !self.pubsub.take_roamers(&member.remote, &pattern, interest.as_ref())
+                    && !self.pubsub.set_remote_interest(&member.remote, &pattern, interest)
+                {
                     self.context.counters.interest_refused.inc();
                 }
             }

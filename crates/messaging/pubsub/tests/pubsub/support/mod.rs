@@ -220,6 +220,7 @@ impl Client {
             suspended_ms: 0,
             retained: false,
             is_stored: false,
+            reaches_offline: false,
             stamp: 0.into(),
             hops: 0,
             priority: options.priority,
