@@ -30,6 +30,7 @@ const PAUSE: Duration = Duration::from_secs(2);
 pub(crate) struct Operator {
     key: RealmKey,
     first: SignedList,
+    invited_at: Version,
     newest: Mutex<Spread>,
 }
 
@@ -48,15 +49,23 @@ impl Operator {
             list = list.mark_device_invite(invite)?;
         }
 
-        let first = key.sign_first(&list, &Note::new("operator", today(), "realm new"))?;
+        let mut first = key.sign_first(&list, &Note::new("operator", today(), "realm new"))?;
         let mut newest = Spread::new(key.realm().root(), key.realm().clone(), Version::default());
         newest.offer(&first.head().to_string(), &first.list().to_string())?;
-        Ok(Self { key, first, newest: Mutex::new(newest) })
+
+        let mut invited_at = Version::default();
+        if plan.store.is_some_and(|store| store.has_later_invites) {
+            let access = newest.access();
+            first = access.sign_next(&key, &access.draft()?, &Note::new("operator", today(), "invite"))?;
+            newest.offer(&first.head().to_string(), &first.list().to_string())?;
+            invited_at = first.head().version();
+        }
+        Ok(Self { key, first, invited_at, newest: Mutex::new(newest) })
     }
 
     /// The text of a host's join file. It has the first list, as a file that was written before any revocation.
     pub(crate) fn join_file(&self, host: HostId) -> Result<String> {
-        let invite = Invite::new(secret_of(host), self.key.realm().clone(), Version::default(), Vec::new())?;
+        let invite = Invite::new(secret_of(host), self.key.realm().clone(), self.invited_at, Vec::new())?;
         let list = Some((self.first.head().to_string(), self.first.list().to_string()));
 
         Ok(JoinFile { invite, list }.reveal())

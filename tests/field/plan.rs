@@ -60,6 +60,8 @@ pub(crate) struct Store {
     pub(crate) declared_from: Duration,
     /// Whether the nodes have `store.expected = true` when they start after the stream was created.
     pub(crate) is_expected: bool,
+    /// Whether a running realm has made the join files, and not `sinew realm new`.
+    pub(crate) has_later_invites: bool,
 }
 
 impl Host {
@@ -197,7 +199,8 @@ impl Plan {
 
     /// Whether this host has the address of another node. The invites name no hosts.
     pub(crate) fn names_another_node(&self, host: HostId) -> bool {
-        self.bootstrap.iter().any(|seed| *seed != host)
+        let is_invited_later = self.bootstrap.is_empty() && self.store.is_some_and(|store| store.has_later_invites);
+        is_invited_later || self.bootstrap.iter().any(|seed| *seed != host)
     }
 
     /// Whether no link loses packets or is thin, so that nothing may go wrong without a fault.

@@ -118,7 +118,7 @@ fn choose_store(plan: &mut Plan, events: &mut Vec<(&'static str, Event)>, random
     let declared_from = Duration::from_secs(if random.random_bool(0.33) { random.random_range(60..120) } else { 0 });
     let new_devices = events.iter().filter(|(name, _)| *name == "new-device").count();
     let replicas = if count > 3 + new_devices && random.random_bool(0.7) { 3 } else { 1 };
-    plan.add_store(Store { declared_from, is_expected: random.random_bool(0.3) }, 0..replicas);
+    plan.add_store(Store { declared_from, is_expected: random.random_bool(0.3), ..Store::default() }, 0..replicas);
 
     if declared_from.is_zero() {
         let event = *STORE_EVENTS.choose(random).expect("is not empty");

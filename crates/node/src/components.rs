@@ -90,9 +90,15 @@ impl Components {
             PubSub::start_with(component_config::pubsub(config), forward, Arc::clone(&budget), metrics.clone());
         pubsub.set_node(peer);
         let mut retained = RetainedValues::load(config, &pubsub).await?;
-        let realm =
-            Realm::start(config, identity, (&addresses, shared_ports), &pubsub, &access.control, (&budget, metrics))
-                .await?;
+        let realm = Realm::start(
+            config,
+            identity,
+            (&addresses, shared_ports),
+            &pubsub,
+            (&access.control, access.invite()),
+            (&budget, metrics),
+        )
+        .await?;
         lifetime.owned.realm = Some(realm.clone());
         let log = replicated_log::log(config, peer, &realm, access.control.shared(), access.invite());
         let streams = replicated_log::streams(&log, &pubsub, &budget, &realm);

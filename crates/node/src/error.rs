@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use sinew_link::{BindError, ListenAddress};
 use sinew_overlay::OverlayError;
 
+use crate::meeting::{is_in_use, socket_of};
 use crate::{Invalid, StorageError};
 
 /// Why a node did not start. A failed start leaves no task running.
@@ -49,6 +50,22 @@ pub enum StartError {
     /// A file of the `tls` settings can't be used.
     #[error("TLS: {0}")]
     Certificate(io::Error),
+}
+
+impl StartError {
+    /// Whether another process listens at an address of this node.
+    pub fn is_address_taken(&self) -> bool {
+        match self {
+            Self::Listen(error) => matches!(error, BindError::InUse(_)),
+            Self::Admin { source: error, .. } | Self::Protocol { cause: error, .. } => {
+                error.kind() == io::ErrorKind::AddrInUse
+            }
+            Self::Mesh(OverlayError::Listen { address, source }) => {
+                socket_of(address).is_some_and(|port| is_in_use(source, port))
+            }
+            _ => false,
+        }
+    }
 }
 
 impl From<BindError> for StartError {

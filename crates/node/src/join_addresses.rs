@@ -2,11 +2,10 @@
 
 use std::net::IpAddr;
 
-use sinew_join::direct_ip;
+use sinew_join::{direct_ip, silent_addresses};
 use sinew_link::Address;
 
 use crate::realm::Others;
-use crate::replicated_log::silent_addresses;
 
 /// Whether the node has members, although neither its invite nor its bootstrap addresses lead to the realm any more.
 ///

@@ -4,9 +4,10 @@ use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 
+use sinew_access::Invite;
 use sinew_admission::AccessControl;
 use sinew_core::Budget;
-use sinew_join::{JoinConfig, Joining, LocalNodes};
+use sinew_join::{JoinConfig, Joining};
 use sinew_link::{Address, Identity, SharedPort};
 use sinew_observe::{Metrics, wall_clock_ms};
 use sinew_overlay::{Overlay, OverlayError, Started};
@@ -56,11 +57,6 @@ pub(crate) struct Others {
 }
 
 impl Others {
-    /// Whether another program on this host is running, and has yet to become a member.
-    pub(crate) fn awaits_local_nodes(&self) -> bool {
-        self.meeting.as_ref().is_some_and(|meeting| meeting.are_awaited())
-    }
-
     /// What keeps this node from the realm that has invited it.
     pub(crate) fn joining(&self) -> Joining {
         if self.mesh.peer_count() == 0 { self.access.invitation.joining() } else { Joining::default() }
@@ -74,7 +70,7 @@ impl Realm {
         identity: &Identity,
         (clients, shared_ports): (&[Address], Vec<SharedPort>),
         pubsub: &PubSub,
-        access: &AccessControl,
+        (access, invite): (&AccessControl, Option<&Invite>),
         (budget, metrics): (&Arc<Budget>, &Metrics),
     ) -> Result<Self, OverlayError> {
         let peer = identity.peer_id();
@@ -107,7 +103,8 @@ impl Realm {
         let mesh_config = MeshConfig {
             access: access.clone(),
             join: JoinConfig {
-                has_seeds,
+                seeds: config.mesh.bootstrap.clone(),
+                invite: invite.map(Into::into),
                 uses_mdns: component_config::overlay(config).mdns,
                 remembered: former,
                 local_nodes: meeting.clone().map(|meeting| meeting as _),

@@ -127,9 +127,7 @@ pub(super) fn of_start(error: StartError) -> anyhow::Error {
         _ => return error.into(),
     };
 
-    // The overlay's error is only a text.
-    let text = error.to_string();
-    if text.contains(" in use") { anyhow::anyhow!("{text}; {advice}") } else { error.into() }
+    if error.is_address_taken() { anyhow::anyhow!("{error}; {advice}") } else { error.into() }
 }
 
 /// A topic that nobody listens to.

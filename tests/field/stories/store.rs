@@ -202,26 +202,25 @@ fn the_only_seed_learns_of_the_stream_again_after_it_has_lost_its_disk() {
 
 #[test]
 #[ignore = "slow"]
-fn the_only_seed_acknowledges_nothing_with_an_empty_disk_if_it_expects_a_store() {
+fn the_only_seed_and_a_new_node_acknowledge_nothing_with_empty_disks_if_they_expect_a_store() {
     scripted(|| {
+        // Without that setting, the two could not tell themselves from the first nodes of a new realm.
         let store = Store { is_expected: true, ..Store::default() };
-        let mut realm = storing(one_seed_beside_the_store(2, store), &[0, 1]);
-        start_empty_and_apart(&mut realm, &[0]);
+        let mut realm = storing(one_seed_beside_the_store(3, store), &[0, 1]);
+        start_empty_and_apart(&mut realm, &[0, 2]);
         realm.finish();
     });
 }
 
-/// The new node has an address of another node, so the manual does not except it. It believes the seed, which knows of no
-/// store.
 #[test]
-#[ignore = "a known fault"]
-fn known_fault_a_new_node_that_finds_only_an_emptied_seed_acknowledges_nothing_and_creates_no_store() {
+fn a_node_whose_later_invite_names_no_hosts_acknowledges_nothing_and_creates_no_store_alone() {
     scripted(|| {
-        let mut plan = one_seed_beside_the_store(3, Store::default());
-        plan.hosts[2].offers_replica = true;
+        let mut plan = Plan { bootstrap: Vec::new(), is_idle: true, ..Plan::local(3) };
+        plan.add_store(Store { has_later_invites: true, ..Store::default() }, 0..3);
 
-        let mut realm = storing(plan, &[0, 1]);
-        start_empty_and_apart(&mut realm, &[0, 2]);
+        let mut realm = storing(plan, &[0, 1, 2]);
+        realm.wait(5);
+        start_empty_and_apart(&mut realm, &[0]);
         realm.finish();
     });
 }

@@ -88,9 +88,6 @@ impl From<io::Error> for AcceptError {
 pub(crate) const HUNG_UP: &str =
     "the peer hung up, as a node does when too many handshakes are pending (see limits.max_pending_handshakes)";
 
-/// The error text for a QUIC peer that refuses the connection.
-pub(crate) const BUSY: &str = "too many handshakes are pending (see limits.max_pending_handshakes on that node)";
-
 /// Why a dial failed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -151,7 +148,7 @@ pub enum DialError {
 impl DialError {
     /// Whether the peer has said that it has too many handshakes. Only QUIC has a way to say so.
     pub fn is_busy(&self) -> bool {
-        matches!(self, Self::Handshake { source: LinkError::Rejected(reason), .. } if reason == BUSY)
+        matches!(self, Self::Handshake { source: LinkError::Busy, .. })
     }
 
     pub(crate) fn from_io(address: &Address, source: io::Error) -> Self {
@@ -197,6 +194,11 @@ pub enum LinkError {
     /// The peer rejected our handshake or certificate.
     #[error("the peer refused the handshake: {0}")]
     Rejected(String),
+    /// A QUIC peer has refused the connection.
+    #[error(
+        "the peer refused the handshake: too many handshakes are pending (see limits.max_pending_handshakes on that node)"
+    )]
+    Busy,
     /// The handshake was malformed, or the peers share no protocol or version.
     #[error("handshake failed: {0}")]
     Handshake(String),

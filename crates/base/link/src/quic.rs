@@ -26,7 +26,6 @@ use tokio::time::timeout;
 use tracing::debug;
 
 use crate::connection_id::ConnectionIds;
-use crate::error::BUSY;
 use crate::inline::{self, InlineRuntime};
 use crate::shared_port::Handed;
 use crate::socket::{Families, is_local};
@@ -517,7 +516,7 @@ pub(crate) fn error_of(error: ConnectionError) -> LinkError {
             None => LinkError::Handshake(error.reason),
         },
         ConnectionError::ConnectionClosed(close) if close.error_code == TransportErrorCode::CONNECTION_REFUSED => {
-            LinkError::Rejected(BUSY.to_owned())
+            LinkError::Busy
         }
         ConnectionError::ConnectionClosed(close) if is_crypto(close.error_code) => {
             let reason = String::from_utf8_lossy(&close.reason);

@@ -1,7 +1,6 @@
 //! The handle that listeners, the overlay and the membership consult.
 
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
@@ -38,8 +37,6 @@ pub struct AccessControl {
     pub proof: Arc<Mutex<Result<Control, Refusal>>>,
     /// What has come of the node's invite.
     pub invitation: Arc<Invitation>,
-    /// See [`Self::is_founder`].
-    pub is_founder: Arc<AtomicBool>,
     /// The tags for the node's first record, which other nodes would refuse without them.
     pub first_tags: Tags,
     /// Set when the service starts.
@@ -87,7 +84,6 @@ impl AccessControl {
             nodes: NodeGate::new(shared.clone(), Arc::clone(&denials), dropped.clone()),
             proof: Arc::new(Mutex::new(Err(Refusal::NoList))),
             invitation: Arc::default(),
-            is_founder: Arc::default(),
             first_tags: Tags::default(),
             inbox: Arc::default(),
             dropped,
@@ -126,12 +122,6 @@ impl AccessControl {
     /// The current list.
     pub const fn shared(&self) -> &SharedAccess {
         &self.shared
-    }
-
-    /// Whether the node has had no list, and has got the first one of its realm from the operator. That realm has stored
-    /// nothing yet.
-    pub fn is_founder(&self) -> bool {
-        self.is_founder.load(Ordering::Acquire)
     }
 
     /// The filter for the overlay's connections.

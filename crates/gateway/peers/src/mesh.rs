@@ -13,7 +13,8 @@ use hashbrown::HashMap;
 use sinew_connection::{Channel, Greeting};
 use sinew_join::Join;
 use sinew_link::Listener;
-use sinew_membership::knowledge::{Knowledge, Standing};
+use sinew_membership::knowledge::Knowledge;
+use sinew_membership::view::RealmView;
 use sinew_membership::{Membership, MembershipConfig, NodeInfo, Record, Refused, Signer, Tag, Trait, tags};
 use sinew_observe::{Metrics, Pulse, Readings};
 use sinew_overlay::{Event, Overlay, Unreached};
@@ -148,9 +149,9 @@ impl Mesh {
         self.join.is_under_way()
     }
 
-    /// Whether this node has met its realm.
-    pub fn standing(&self) -> Standing {
-        self.context.knowledge().standing()
+    /// How this node stands with its realm. Release a borrowed value at once.
+    pub fn view(&self) -> watch::Receiver<Arc<RealmView>> {
+        self.join.view()
     }
 
     /// Whether the other node is up.

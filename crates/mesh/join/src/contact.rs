@@ -107,6 +107,7 @@ impl<A: Applicant> Contacts<A> {
         *self.invitation.hosts.lock() =
             InviteHosts { count: hosts.len(), silent: hosts.clone(), ..InviteHosts::default() };
         self.invitation.joining.lock().hosts = hosts;
+        self.invitation.signal();
 
         loop {
             let refused = self.round(&mut targets).await;
@@ -177,6 +178,7 @@ impl<A: Applicant> Contacts<A> {
             joining.answering = None;
             joining.tried = if is_host { Vec::new() } else { targets.problems() };
         }
+        self.invitation.signal();
         refused
     }
 
@@ -190,6 +192,7 @@ impl<A: Applicant> Contacts<A> {
         hosts.includes_own = includes_own;
         hosts.silent = targets.silent();
         hosts.answered = targets.answered();
+        self.invitation.signal();
     }
 
     /// Whether others reach this node at a host of the invite. Many NATs don't let it reach itself there.

@@ -1,10 +1,12 @@
 //! What a node without members knows of the realm that has invited it.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use sinew_wire::PeerId;
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
@@ -49,6 +51,9 @@ pub struct Invitation {
     pub(crate) failure: Mutex<Option<String>>,
     /// Kept apart, so that a host that is off does not hide why a member has refused this node.
     refusal: Mutex<Option<String>>,
+    has_invite: AtomicBool,
+    is_founder: AtomicBool,
+    changes: watch::Sender<()>,
 }
 
 impl Invitation {
@@ -69,7 +74,9 @@ impl Invitation {
 
     /// An introduction counts as running until the result is dropped.
     pub fn begin_introduction(&self) -> Arc<()> {
-        Arc::clone(&self.introductions)
+        let running = Arc::clone(&self.introductions);
+        self.signal();
+        running
     }
 
     /// This node and another have admitted each other on the overlay.
@@ -95,8 +102,33 @@ impl Invitation {
     }
 
     /// The node has a new invite, which nobody has refused yet.
-    pub fn forget_refusal(&self) {
+    pub fn note_invite(&self) {
         *self.refusal.lock() = None;
+        self.has_invite.store(true, Ordering::Release);
+        self.signal();
+    }
+
+    /// The operator has given this node the first access list of a new realm.
+    pub fn note_founding(&self) {
+        self.is_founder.store(true, Ordering::Release);
+        self.signal();
+    }
+
+    /// A node may get its invite while it runs.
+    pub(crate) fn has_invite(&self) -> bool {
+        self.has_invite.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn is_founder(&self) -> bool {
+        self.is_founder.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn changes(&self) -> watch::Receiver<()> {
+        self.changes.subscribe()
+    }
+
+    pub(crate) fn signal(&self) {
+        self.changes.send_replace(());
     }
 
     /// The latest refusal by another node, or else the latest failure to contact one.

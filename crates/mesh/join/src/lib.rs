@@ -12,6 +12,8 @@
 //! 4. **Becoming known.** A large realm spreads the news of a node slowly, until the [`Arrival`] is wanted.
 //! 5. **Returning.** [`Absence`] notices that the node has been away, and so may have missed messages.
 //!
+//! The rest of the node reads the outcome in one [view](Join::view).
+//!
 //! The operator's commands find members in the same ways, with a [`MemberSearch`].
 //!
 //! The access list and the subscriptions belong to higher wings. `sinew-peers` provides them as the [`Applicant`] and
@@ -20,6 +22,7 @@
 #![warn(missing_docs)]
 
 mod absence;
+mod addresses;
 mod arrival;
 mod contact;
 pub mod dialogue;
@@ -31,14 +34,16 @@ mod parts;
 mod progress;
 mod reach;
 mod targets;
+mod viewer;
 
 pub use absence::Absence;
+pub use addresses::{place, silent_addresses};
 pub use arrival::{Arrival, SETTLE_TIME};
 pub use contact::{Applicant, Contacts, ENOUGH_ANSWERS, invite_addresses};
 pub use invitation::{Invitation, InviteHosts, Joining};
 pub use member_search::{FoundMember, MemberSearch};
 pub use mesh_port::mesh_port_of;
-pub use parts::{FormerMember, Host, JoinConfig, JoinParts, LocalNodes};
+pub use parts::{FormerMember, Host, InviteAtStart, JoinConfig, JoinParts, LocalNodes};
 pub use progress::{EMBEDDED_JOIN_TIMEOUT, FirstMember, JOIN_TIMEOUT, Join, LOCAL_JOIN_TIMEOUT, SDK_JOIN_TIMEOUT};
 pub use reach::direct_ip;
 pub use targets::Target;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
+use sinew_access::{Invite, Version};
 use sinew_membership::Record;
 use sinew_membership::Tags;
 use sinew_membership::knowledge::{Knowledge, Memory, Standing};
@@ -18,14 +19,36 @@ use crate::invitation::Invitation;
 /// Where a node expects to find others, besides the hosts of its invite.
 #[derive(Debug, Clone, Default)]
 pub struct JoinConfig {
-    /// Whether the overlay has bootstrap addresses.
-    pub has_seeds: bool,
+    /// The overlay's bootstrap addresses.
+    pub seeds: Vec<String>,
+    /// The invite that the node has started with.
+    pub invite: Option<InviteAtStart>,
     /// Whether the overlay searches the local network by multicast DNS.
     pub uses_mdns: bool,
     /// The members that this node knew in its last run.
     pub remembered: Vec<FormerMember>,
     /// Set if this node meets the other programs on its host.
     pub local_nodes: Option<Arc<dyn LocalNodes>>,
+}
+
+impl JoinConfig {
+    pub(crate) const fn has_seeds(&self) -> bool {
+        !self.seeds.is_empty()
+    }
+}
+
+/// What an invite says of its realm.
+#[derive(Debug, Clone, Copy)]
+pub struct InviteAtStart {
+    pub(crate) hosts: usize,
+    /// Whether it is newer than the realm's first list, which shows that the realm has run before.
+    pub(crate) is_later: bool,
+}
+
+impl From<&Invite> for InviteAtStart {
+    fn from(invite: &Invite) -> Self {
+        Self { hosts: invite.addresses().len(), is_later: invite.version() > Version::FIRST }
+    }
 }
 
 /// A member from this node's last run.
@@ -46,6 +69,9 @@ pub trait LocalNodes: Debug + Send + Sync {
 
     /// Whether one of the nodes that were running at the start has yet to become a member.
     fn are_awaited(&self) -> bool;
+
+    /// The multiaddresses of the meeting port, if another node held it when this one started.
+    fn holder_addresses(&self) -> Vec<String>;
 }
 
 /// The membership task of the joining node, and the components that it informs.

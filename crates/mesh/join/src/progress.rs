@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use sinew_membership::Tag;
 use sinew_membership::knowledge::{Outlook, Standing, UNKNOWN_TIME};
+use sinew_membership::view::RealmView;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, sleep_until, timeout};
@@ -13,7 +14,10 @@ use tracing::info;
 
 use crate::nearby::Search;
 use crate::parts::JoinParts;
-use crate::reach::{LocalMembers, expects_realm, found_nearby, has_reached_realm};
+use crate::reach::{
+    LocalMembers, awaits_local_node, expects_realm, found_nearby, has_reached_realm, is_answered, is_greeting,
+};
+use crate::viewer::Viewer;
 
 /// After this time a node serves all clients, with the nodes that it has found.
 pub const JOIN_TIMEOUT: Duration = Duration::from_secs(4);
@@ -52,6 +56,7 @@ pub struct Join {
     waiting: watch::Receiver<Option<Instant>>,
     /// Gone once the standing is final.
     follower: Weak<Follower>,
+    view: watch::Receiver<Arc<RealmView>>,
 }
 
 /// The task that follows the join.
@@ -61,6 +66,7 @@ struct Follower {
     briefing: OnceLock<JoinHandle<()>>,
     /// Locked from reading the facts until the standing is set, because the membership task sets it too.
     findings: Mutex<Findings>,
+    viewer: Arc<Viewer>,
 }
 
 /// What one review passes on to the next.
@@ -78,12 +84,15 @@ impl Join {
         let (progress, waiting) = watch::channel(None);
         let search = if parts.config.uses_mdns { Search::First(parts.started) } else { Search::Over };
         let parts = Arc::new(parts);
+        let viewer = Arc::new(Viewer::new(Arc::clone(&parts)));
         let follower = Arc::new(Follower {
+            viewer: Arc::clone(&viewer),
             parts: Arc::clone(&parts),
             briefing: OnceLock::new(),
             findings: Mutex::new(Findings { search, local: LocalMembers::default() }),
         });
-        (Self { parts, waiting, follower: Arc::downgrade(&follower) }, follower.run(progress))
+        let join = Self { parts, waiting, follower: Arc::downgrade(&follower), view: viewer.subscribe() };
+        (join, async move { _ = tokio::join!(follower.run(progress), viewer.follow()) })
     }
 
     /// For the membership task. Whoever sees the first member must also see that the node is catching up.
@@ -103,7 +112,7 @@ impl Join {
 
         // On a slow path the greeting takes seconds. Meanwhile messages for streams would be acknowledged and not stored.
         let is_alone = self.parts.host.member_count() == 0;
-        if (is_alone || self.parts.knowledge.borrow().standing() == Standing::Searching) && self.is_answered() {
+        if (is_alone || self.parts.knowledge.borrow().standing() == Standing::Searching) && is_answered(&self.parts) {
             self.wait(JOIN_TIMEOUT).await;
         }
 
@@ -126,9 +135,9 @@ impl Join {
         }
     }
 
-    /// Whether a node has answered that may become a member.
-    pub fn is_answered(&self) -> bool {
-        is_greeting(&self.parts) || self.parts.invitation.is_answered()
+    /// How the node stands with its realm. A new standing is in the view before clients stop waiting for it.
+    pub fn view(&self) -> watch::Receiver<Arc<RealmView>> {
+        self.view.clone()
     }
 
     /// Whether the node has not met its realm yet, but is in contact with it.
@@ -254,7 +263,7 @@ impl Follower {
         wait_while(|| self.is_searching_nearby() && Instant::now() < deadline).await;
 
         let config = &parts.config;
-        let expects_others = config.has_seeds || !config.remembered.is_empty() || awaits_local_node(parts);
+        let expects_others = config.has_seeds() || !config.remembered.is_empty() || awaits_local_node(parts);
         if expects_others || parts.host.member_count() > 0 || parts.invitation.is_answered() {
             sleep_until(deadline.into()).await;
         }
@@ -306,9 +315,16 @@ impl Follower {
     }
 
     fn set(&self, standing: Standing) {
-        if self.standing() != standing {
+        let is_new = self.standing() != standing;
+        if is_new {
             self.parts.host.announce(standing);
             self.parts.knowledge.send_modify(|knowledge| knowledge.set_standing(standing));
+        }
+
+        // Nothing signals that a node has stopped answering, or that a program on this host has ended. That matters
+        // only to a node without members.
+        if is_new || self.parts.host.member_count() == 0 {
+            self.viewer.refresh();
         }
 
         if standing == Standing::Met {
@@ -334,16 +350,4 @@ fn outlook(parts: &JoinParts, findings: &mut Findings, begun: Instant) -> Outloo
     let lacks_nearby_node = lacks_local_node || findings.search != Search::Over;
     let doubt_until = (has_silent_hosts && Instant::now() < doubt_until).then_some(doubt_until);
     Outlook { lacks_realm, lacks_nearby_node, awaits_report: false, doubt_until }
-}
-
-fn awaits_local_node(parts: &JoinParts) -> bool {
-    parts.config.local_nodes.as_ref().is_some_and(|nodes| nodes.are_awaited())
-}
-
-/// Whether a connection is open to a node that is neither a member nor refused.
-fn is_greeting(parts: &JoinParts) -> bool {
-    let peers = parts.overlay.peers();
-    let is_decided = |peer| parts.host.member(peer).is_some() || parts.knowledge.borrow().is_refused(peer);
-    let decided = peers.iter().filter(|peer| is_decided(&peer.peer));
-    parts.overlay.status().connections > decided.map(|peer| peer.addresses.len()).sum()
 }

@@ -28,7 +28,7 @@ pub(crate) fn expects_realm(parts: &JoinParts) -> bool {
 
     let hosts = parts.invitation.hosts();
     let is_invited = (hosts.count > 0 && !hosts.includes_own) || parts.invitation.joining().answering.is_some();
-    (parts.config.has_seeds && !is_own_seed) || is_invited
+    (parts.config.has_seeds() && !is_own_seed) || is_invited
 }
 
 /// Any member will do, except for another program on this host that may be just as far from the realm.
@@ -45,7 +45,7 @@ pub(crate) fn has_reached_realm(parts: &JoinParts, local: &mut LocalMembers) -> 
             is_on_another_host(parts, member.peer())
         } else {
             // All invites of a realm lead to the same nodes. But a program may have other seeds than this one, or none.
-            !parts.config.has_seeds || !local.0.contains(&member.peer())
+            !parts.config.has_seeds() || !local.0.contains(&member.peer())
         }
     };
     members.iter().any(|member| named.contains(&member.peer()) || leads_to_realm(member))
@@ -59,6 +59,23 @@ pub(crate) fn found_nearby(parts: &JoinParts) -> Found {
         informed_member: members.iter().any(|member| !is_joining(member) || named.contains(&member.peer())),
         candidate: parts.overlay.status().nearby.iter().any(|peer| parts.host.member(peer).is_none()),
     }
+}
+
+pub(crate) fn awaits_local_node(parts: &JoinParts) -> bool {
+    parts.config.local_nodes.as_ref().is_some_and(|nodes| nodes.are_awaited())
+}
+
+/// Whether a node has answered that may become a member.
+pub(crate) fn is_answered(parts: &JoinParts) -> bool {
+    is_greeting(parts) || parts.invitation.is_answered()
+}
+
+/// Whether a connection is open to a node that is neither a member nor refused.
+pub(crate) fn is_greeting(parts: &JoinParts) -> bool {
+    let peers = parts.overlay.peers();
+    let is_decided = |peer| parts.host.member(peer).is_some() || parts.knowledge.borrow().is_refused(peer);
+    let decided = peers.iter().filter(|peer| is_decided(&peer.peer));
+    parts.overlay.status().connections > decided.map(|peer| peer.addresses.len()).sum()
 }
 
 /// The nodes that have answered at the seeds, or at the hosts of the invite.

@@ -43,6 +43,7 @@ mod sample;
 mod size;
 mod state;
 pub mod tags;
+pub mod view;
 mod wire;
 
 pub use config::{Ed25519, MembershipConfig, Signer, Verifier, VerifierHandle};

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use sinew_link::{ByteStream, Identity, Listener, MeshQuic};
 use sinew_wire::PeerId;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::shared::{COMMANDS, Command, Key, Shared};
 use crate::task::Task;
@@ -126,6 +126,12 @@ impl Overlay {
     /// A recent snapshot of the connected peers of the realm.
     pub fn peers(&self) -> Arc<Vec<OverlayPeer>> {
         self.shared.peers.load_full()
+    }
+
+    /// Signals when the [status](Self::status) has news of a bootstrap address, or the first or no more peers or
+    /// connections.
+    pub fn contacts_changed(&self) -> watch::Receiver<()> {
+        self.shared.contacts.subscribe()
     }
 
     /// A recent snapshot of the overlay's state, with current counters.

@@ -13,7 +13,7 @@ use hashbrown::HashMap;
 use parking_lot::{Mutex, MutexGuard};
 use sinew_link::Link;
 use sinew_wire::PeerId;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::handshakes::dials::Dials;
 use crate::mailbox::{Budget, Outgoing};
@@ -67,6 +67,8 @@ pub(crate) struct Shared {
     pub(crate) peers: ArcSwap<Vec<OverlayPeer>>,
     /// Excludes the fields that a handle reads directly.
     pub(crate) status: ArcSwap<Status>,
+    /// See [`Overlay::contacts_changed`](crate::Overlay::contacts_changed).
+    pub(crate) contacts: watch::Sender<()>,
     pub(crate) addresses: ArcSwap<Vec<String>>,
     /// The public address of the NAT that this node is behind.
     pub(crate) router: Mutex<Option<IpAddr>>,
@@ -92,6 +94,7 @@ impl Shared {
             provided: Mutex::default(),
             peers: ArcSwap::default(),
             status: ArcSwap::default(),
+            contacts: watch::Sender::default(),
             addresses: ArcSwap::default(),
             router: Mutex::default(),
             neighbours: ArcSwapOption::empty(),

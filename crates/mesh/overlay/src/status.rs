@@ -61,7 +61,7 @@ pub struct Unreached {
 }
 
 /// The state of one address of [`OverlayConfig::bootstrap`](crate::OverlayConfig::bootstrap).
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BootstrapStatus {
     /// The address as configured.
     pub address: String,

@@ -149,11 +149,6 @@ impl Meeting {
         begun.elapsed() < QUIC_ANSWER || is_listening(self.port).await
     }
 
-    /// The multiaddresses of the meeting port, if another node held it when this one started.
-    pub(crate) fn holder_addresses(&self) -> Vec<String> {
-        multiaddresses(self.port).into_iter().filter(|_| self.is_guest).collect()
-    }
-
     /// The host of the meeting port, if another node held it when this one started.
     pub(crate) fn holder_host(&self) -> Option<IpAddr> {
         self.is_guest.then(|| self.port.ip())
@@ -172,6 +167,10 @@ impl LocalNodes for Meeting {
 
     fn are_awaited(&self) -> bool {
         self.are_awaited.load(Ordering::Acquire)
+    }
+
+    fn holder_addresses(&self) -> Vec<String> {
+        multiaddresses(self.port).into_iter().filter(|_| self.is_guest).collect()
     }
 }
 
@@ -207,7 +206,7 @@ async fn is_listening(address: SocketAddr) -> bool {
 }
 
 /// libp2p wraps the system's error, which hides its kind.
-fn is_in_use(error: &io::Error, port: SocketAddr) -> bool {
+pub(crate) fn is_in_use(error: &io::Error, port: SocketAddr) -> bool {
     let is_taken = |error: &io::Error| error.kind() == io::ErrorKind::AddrInUse;
     is_taken(error) || !UdpSocket::bind(port).is_err_and(|error| !is_taken(&error))
 }

@@ -4,7 +4,6 @@ use std::pin::pin;
 use std::time::Duration;
 
 use sinew_connection::clock;
-use sinew_peers::Standing;
 use sinew_pubsub::EarlyMessages;
 use tokio::time::timeout;
 use tracing::{info, warn};
@@ -216,10 +215,7 @@ impl Node {
 
     /// Whether the node was told where its realm is, and has not met it.
     fn lacks_named_realm(&self) -> bool {
-        self.handles.realm.others.as_ref().is_some_and(|others| {
-            let is_told = !others.overlay.status().bootstrap.is_empty() || others.access.invitation.hosts().count > 0;
-            is_told && others.mesh.standing() != Standing::Met
-        })
+        self.handles.realm.others.as_ref().is_some_and(|others| others.mesh.view().borrow().lacks_named_realm())
     }
 
     /// For a node that has not met its realm. Other offline programs have copies of its values, and the last of them

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use sinew_connection::clock;
+use sinew_membership::view::RealmView;
 use sinew_observe::{Health, Readings};
 use sinew_wire::PeerId;
 use tokio::sync::{Semaphore, mpsc, watch};
@@ -23,6 +24,7 @@ use crate::hold::Hold;
 use crate::machine::{Application, Location, extent};
 use crate::manage::{accept, announce, create, leave, locate, operator, rollout, supervisor};
 use crate::network::{Network, Purpose};
+use crate::news::News;
 use crate::outage::Outage;
 use crate::proposals::{Lane, Proposal, Turn};
 use crate::shared::{Command, LogConfig, Phase, Shared, View};
@@ -145,9 +147,12 @@ impl Log {
         self.shared.network.as_deref()
     }
 
-    /// Whether this node has bootstrap addresses or an invite.
-    pub(crate) fn has_inviters(&self) -> bool {
-        self.network().is_some_and(|network| !network.inviters().is_empty())
+    pub(crate) fn realm(&self) -> Arc<RealmView> {
+        self.shared.realm()
+    }
+
+    pub(crate) fn news(&self) -> News {
+        News::of(&self.shared)
     }
 
     /// The members that can be asked for the stored topics. Those that have or remember the log come first.

@@ -2,12 +2,15 @@
 
 use std::fmt::Debug;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Instant;
 
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
+use sinew_membership::view::RealmView;
 use sinew_store::Vote;
 use sinew_wire::PeerId;
+use tokio::sync::watch;
 
 /// The other nodes of the realm.
 pub trait Network: Debug + Send + Sync + 'static {
@@ -20,40 +23,15 @@ pub trait Network: Debug + Send + Sync + 'static {
     /// The members that are known to have no data directory, including those that have failed.
     fn without_disk(&self) -> Vec<PeerId>;
     /// Signals changes of the members and their tags.
-    fn changes(&self) -> tokio::sync::watch::Receiver<()>;
+    fn changes(&self) -> watch::Receiver<()>;
     /// Sets a tag in this node's membership record.
     fn set_tag(&self, tag: Tag, value: Option<String>);
-    /// Whether this node is configured to join other nodes, and has found none yet.
-    fn is_joining(&self) -> bool;
-    /// Whether another node has answered, and this node is still meeting its realm.
-    fn is_meeting_realm(&self) -> bool;
-    /// Whether this node has met a node at one of its addresses to join, or has no such addresses.
-    fn has_reached_realm(&self) -> bool;
-    /// The bootstrap addresses and hosts of the invite at which no node answers.
-    fn silent_bootstrap(&self) -> Vec<String>;
-    /// What this node is configured to join. It is only compared with an earlier value.
-    fn inviters(&self) -> Vec<String>;
-    /// Whether this node has found itself among its bootstrap addresses or the hosts of its invite.
-    fn is_inviter(&self) -> bool;
-    /// Its bootstrap addresses, and the hosts of its invite.
-    fn addresses(&self) -> Addresses;
-    /// Whether the operator has given this node the first access list of a new realm.
-    fn is_founder(&self) -> bool;
-    /// Whether this node has met none of the other hosts of an invite that is newer than the realm's first list.
-    fn misses_earlier_hosts(&self) -> bool;
+    /// How this node stands with its realm.
+    fn view(&self) -> watch::Receiver<Arc<RealmView>>;
     /// The paths to the members that are up.
     fn paths(&self) -> Vec<PeerPath>;
     /// Where this node and the members that are up are.
     fn locations(&self) -> Vec<NodeLocation>;
-}
-
-/// The addresses at which a node was told to find its realm.
-#[derive(Debug, Clone, Default)]
-pub struct Addresses {
-    /// How many nodes they name. That includes this node, if it is among them.
-    pub count: usize,
-    /// The nodes that have answered there.
-    pub nodes: Vec<PeerId>,
 }
 
 /// The log's tags in a membership record.

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use parking_lot::{Mutex, RwLock};
 use serde::{Deserialize, Serialize};
 use sinew_access::SharedAccess;
+use sinew_membership::view::RealmView;
 use sinew_observe::{Counter, Histogram};
 use sinew_store::{Record, Space, Store, Tables, Vote};
 use sinew_stream::Calendar;
@@ -213,8 +214,10 @@ pub(crate) struct Counters {
 pub(crate) struct Shared {
     pub(crate) config: LogConfig,
     pub(crate) network: Option<Arc<dyn Network>>,
+    /// Without a network it never changes, and its sender is gone.
+    realm: watch::Receiver<Arc<RealmView>>,
     pub(crate) commands: mpsc::Sender<Command>,
-    pub(crate) local: Mutex<Local>,
+    pub(crate) local: watch::Sender<Local>,
     pub(crate) view: watch::Sender<View>,
     pub(crate) outage: watch::Sender<Option<Outage>>,
     pub(crate) overview: Mutex<Overview>,
@@ -267,9 +270,10 @@ impl Shared {
         let retired = Retired::load(config.data_dir.as_deref(), &config.realm);
         Self {
             config,
+            realm: network.as_ref().map_or_else(|| watch::channel(RealmView::standalone().into()).1, |it| it.view()),
             network,
             commands,
-            local: Mutex::default(),
+            local: watch::Sender::default(),
             view: watch::Sender::default(),
             outage: watch::Sender::default(),
             overview: Mutex::default(),
@@ -307,11 +311,11 @@ impl Shared {
     }
 
     pub(crate) fn phase(&self) -> Phase {
-        self.local.lock().phase.clone()
+        self.local.borrow().phase.clone()
     }
 
     pub(crate) fn has_replica(&self) -> bool {
-        !matches!(self.local.lock().phase, Phase::Absent)
+        !matches!(self.local.borrow().phase, Phase::Absent)
     }
 
     pub(crate) fn running(&self) -> Result<Running> {
@@ -328,15 +332,15 @@ impl Shared {
 
     /// `None` also if the files are too damaged to tell.
     pub(crate) fn log_id(&self) -> Option<LogId> {
-        self.local.lock().vote.map(LogId::of).filter(|id| id.log != 0)
+        self.local.borrow().vote.map(LogId::of).filter(|id| id.log != 0)
     }
 
     pub(crate) fn has_backup(&self) -> bool {
-        self.local.lock().vote.is_some_and(|vote| vote.condition == sinew_store::Condition::Backup)
+        self.local.borrow().vote.is_some_and(|vote| vote.condition == sinew_store::Condition::Backup)
     }
 
     pub(crate) fn set_vote(&self, vote: Option<Vote>) {
-        self.local.lock().vote = vote;
+        self.local.send_modify(|local| local.vote = vote);
         // In this order: no node may see the replica without its claim.
         if vote.is_some() {
             self.renew_claim();
@@ -370,8 +374,12 @@ impl Shared {
         self.config.access.load().is_older_than_backup()
     }
 
-    pub(crate) fn is_joining(&self) -> bool {
-        self.network.as_ref().is_some_and(|network| network.is_joining())
+    pub(crate) fn realm(&self) -> Arc<RealmView> {
+        Arc::clone(&self.realm.borrow())
+    }
+
+    pub(crate) fn watch_realm(&self) -> watch::Receiver<Arc<RealmView>> {
+        self.realm.clone()
     }
 
     pub(crate) fn paths(&self) -> Vec<PeerPath> {
@@ -416,12 +424,12 @@ impl Shared {
 
     /// Notes that this log is no guest, for as long as this node's inviters stay the same.
     pub(crate) fn accept(&self, log: u64) {
-        let accepted = self.network.as_ref().map(|network| (log, network.inviters()));
+        let accepted = self.network.as_ref().map(|_| (log, self.realm().addresses().configured.clone()));
         self.seen.send_modify(|seen| seen.accepted = accepted);
     }
 
     pub(crate) fn is_accepted(&self, log: u64) -> bool {
-        let inviters = self.network.as_ref().map(|network| network.inviters()).unwrap_or_default();
+        let inviters = self.realm().addresses().configured.clone();
         inviters.is_empty() || self.seen.borrow().accepted == Some((log, inviters))
     }
 

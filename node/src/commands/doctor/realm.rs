@@ -93,13 +93,9 @@ pub(super) fn discovery(config: &Settings, mesh: Option<&api::Mesh>) -> Vec<Line
 /// `None` unless the node is cut off from the realm that has invited it.
 pub(super) fn invite(facts: &Facts) -> Option<Line> {
     let problem = facts.not_joined()?;
-    let mend = if problem.contains("wss://") {
-        "start that node, and make one of these addresses reachable. \
-         For wss://, check HTTPS_PROXY in this node's environment, the certificate and the reverse proxy"
-    } else {
-        "start that node, and open port 4400 to this host, and any other port that `sinew doctor` names there. \
-         Where only HTTPS gets out, join with an invite that has a wss:// address"
-    };
+    let mend = "start that node, and open port 4400 to this host, and any other port that `sinew doctor` names there. \
+         Where only HTTPS gets out, join with an invite that has a wss:// address. \
+         For wss://, check HTTPS_PROXY in this node's environment, the certificate and the reverse proxy";
     Some(Line::failed("invite", problem, mend))
 }
 

@@ -22,7 +22,7 @@ const GATHER: Duration = Duration::from_millis(10);
 const RETRY: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(10)];
 /// How long a stopping node tries to send its last changes.
 const LAST_CHANGES: Duration = Duration::from_secs(1);
-/// How often a node looks whether the node of a broken channel has failed. The mesh lists failures with some delay.
+/// The pause before each attempt to take over from a node that has failed. The mesh lists failures with some delay.
 const RECHECK: Duration = Duration::from_millis(600);
 /// A node that is up and opens no new channel for this long has chosen another node for its backup.
 const ABANDONED: Duration = Duration::from_secs(30);
@@ -107,27 +107,26 @@ pub(super) async fn keep_backup(sessions: &Arc<Sessions>, mesh: &Mesh, mut chann
     }
     drop(channel);
     let broken = Instant::now();
+    let mut members = mesh.members_changed();
     while backups.is_current(of, number) {
-        if mesh.peers().iter().any(|peer| peer.info.peer == of) {
-            if broken.elapsed() > ABANDONED {
+        if mesh.is_member(&of) {
+            if timeout(ABANDONED.saturating_sub(broken.elapsed()), members.changed()).await.is_err() {
                 return drop(backups.take(of, number));
             }
         } else if has_majority(sessions, mesh, broken).await {
             return recover(sessions, mesh, of, || backups.take(of, number)).await;
         }
-        sleep(RECHECK).await;
     }
 }
 
-/// Whether this node reaches at least half of the nodes that it knew when the channel broke. If not, it is probably the
-/// one that is cut off, and would publish the wills of clients that are still connected.
+/// A node without that majority is probably the one that is cut off, and would publish the wills of clients that are
+/// still connected.
 async fn has_majority(sessions: &Sessions, mesh: &Mesh, broken: Instant) -> bool {
     sleep(RECHECK).await;
-    let is_recent = |since: Instant| broken.saturating_duration_since(since) < ABANDONED;
-    let lost = mesh.lost_peers().into_iter().filter(|peer| is_recent(peer.since)).count();
+
     // Members that are cut off too count as up for some seconds more.
-    let up = mesh.peer_count() + 1;
-    up >= lost && sessions.claims.flush(RECHECK).await && mesh.peer_count() + 1 >= up
+    let up = mesh.peer_count();
+    mesh.reaches_half_since(broken, ABANDONED) && sessions.claims.flush(RECHECK).await && mesh.peer_count() >= up
 }
 
 /// Continues the sessions that `take` removes from the backup of a node.

@@ -1,13 +1,12 @@
 //! The other nodes that can take MQTT sessions. They have a tag in their record.
 
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use sinew_peers::{Mesh, Tag};
 use sinew_wire::PeerId;
 use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
 
 /// The version of what the nodes send each other.
 const VERSION: &str = "1";
@@ -21,7 +20,7 @@ const SILENCE: Duration = Duration::from_secs(5);
 pub(super) struct Members {
     /// Sorted by id.
     up: watch::Sender<Vec<PeerId>>,
-    has_failed: AtomicBool,
+    has_failed: watch::Sender<bool>,
     last_silence: Mutex<Option<Instant>>,
     last_met: Mutex<Option<Instant>>,
 }
@@ -39,12 +38,25 @@ impl Members {
 
     /// Whether a member has failed, is cut off or is silent.
     pub(super) fn is_any_away(&self) -> bool {
-        self.has_failed.load(Relaxed) || self.last_silence.lock().is_some_and(|at| at.elapsed() < SILENCE)
+        *self.has_failed.borrow() || self.last_silence.lock().is_some_and(|at| at.elapsed() < SILENCE)
+    }
+
+    /// Waits until no member is away, for at most [`MEETING`]. Cancel safe.
+    pub(super) async fn met_again(&self) {
+        let back = async {
+            while self.is_any_away() {
+                let _the_sender_is_here =
+                    self.has_failed.subscribe().wait_for(|has_failed| !has_failed).await.map(drop);
+                let silence = *self.last_silence.lock();
+                sleep(silence.map_or(Duration::ZERO, |at| SILENCE.saturating_sub(at.elapsed()))).await;
+            }
+        };
+        let _still_away = timeout(MEETING, back).await;
     }
 
     /// Whether one member has just come up, and others may follow.
     pub(super) fn is_meeting(&self) -> bool {
-        self.has_failed.load(Relaxed) && self.last_met.lock().is_some_and(|at| at.elapsed() < MEETING)
+        *self.has_failed.borrow() && self.last_met.lock().is_some_and(|at| at.elapsed() < MEETING)
     }
 
     /// Reads the members from the mesh, and returns those that are new.
@@ -63,7 +75,7 @@ impl Members {
         if !new.is_empty() {
             *self.last_met.lock() = Some(Instant::now());
         }
-        self.has_failed.store(has_failed, Relaxed);
+        self.has_failed.send_if_modified(|before| std::mem::replace(before, has_failed) != has_failed);
         new
     }
 

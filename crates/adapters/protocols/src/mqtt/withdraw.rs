@@ -7,21 +7,18 @@
 
 use std::future::pending;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::client::Client;
-use super::members::{MEETING, Members};
+use super::members::Members;
 use super::registry::Hold;
 use super::wills::{Verdict, Wills};
 use crate::context::Context;
 
 /// How long the next connection of a client waits for the store to take the messages of the last one.
 const LAST_CHANCE: Duration = Duration::from_millis(500);
-
-/// How often a node that is back looks whether it has met all others.
-const MEETING_POLL: Duration = Duration::from_millis(100);
 
 /// Ends if the client has connected to another node while this one was cut off, and has left messages here. Cancel safe.
 pub(super) fn moved<'a>(
@@ -45,7 +42,8 @@ pub(super) fn moved<'a>(
             let is_elsewhere = async {
                 context.outage_ended().await;
                 messages.awaits_store() && {
-                    meet_others(members).await;
+                    // A node that was cut off may reach the leader before it knows that there are further nodes.
+                    members.met_again().await;
                     wills.ask_patiently(key, used_ms, || true).await == Verdict::Back
                 }
             };
@@ -59,14 +57,6 @@ pub(super) fn moved<'a>(
                 messages.resume(context.pubsub.intake());
             }
         }
-    }
-}
-
-/// A node that was cut off may reach the leader before it knows that there are further nodes.
-async fn meet_others(members: &Members) {
-    let until = Instant::now() + MEETING;
-    while members.is_any_away() && Instant::now() < until {
-        sleep(MEETING_POLL).await;
     }
 }
 

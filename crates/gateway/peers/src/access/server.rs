@@ -1,7 +1,6 @@
 //! Answers requests on the access channel.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -163,7 +162,7 @@ impl Session {
             && self.peer == verified.signer()
             && verified.version() == Version::FIRST
         {
-            self.state.control.is_founder.store(true, Ordering::Release);
+            self.state.control.invitation.note_founding();
         }
         let is_current = self.state.update(move |spread| spread.offer(&head, &String::from_utf8_lossy(&list))).await?;
         let (generation, mut saved) = (self.state.control.shared().generation(), self.state.saved.subscribe());

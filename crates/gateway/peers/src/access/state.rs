@@ -172,7 +172,7 @@ impl State {
         }
         self.joined.store(Some(Arc::new(Joined { realm, certificate, addresses: file.invite.addresses().to_vec() })));
         self.apply(spread.access());
-        self.control.invitation.forget_refusal();
+        self.control.invitation.note_invite();
         self.control.nodes.has_invite.store(true, Relaxed);
         Ok(())
     }

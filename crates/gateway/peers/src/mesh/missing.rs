@@ -1,6 +1,6 @@
 //! The nodes that this node misses, and how the operator says that one is gone for good.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::{StreamExt, stream};
@@ -36,10 +36,9 @@ impl Mesh {
         self.context.knowledge().is_cut_off()
     }
 
-    /// Whether another node has answered, and this node has not met its realm yet. Unlike [`Self::is_joining`], a search
-    /// that has found nobody so far does not count.
-    pub fn is_meeting_realm(&self) -> bool {
-        self.is_joining() && self.join.is_answered()
+    /// See [`Knowledge::reaches_half_since`].
+    pub fn reaches_half_since(&self, event: Instant, period: Duration) -> bool {
+        self.context.knowledge().reaches_half_since(event, period)
     }
 
     /// What this node knows of its realm. Release a borrowed value at once, because it blocks the membership.

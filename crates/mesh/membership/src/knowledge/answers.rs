@@ -35,7 +35,7 @@ pub struct MissingMember {
 impl Knowledge {
     /// A node that has not met its realm cannot tell that nobody has a service.
     pub const fn is_joining(&self) -> bool {
-        matches!(self.standing, Standing::Searching | Standing::Rejoining | Standing::CatchingUp)
+        self.standing.is_joining()
     }
 
     /// Whether a member is up, and its published state is on its way.

@@ -59,6 +59,13 @@ pub enum Standing {
     Met,
 }
 
+impl Standing {
+    /// Whether the node has yet to learn the members of its realm and what they have.
+    pub const fn is_joining(self) -> bool {
+        matches!(self, Self::Searching | Self::Rejoining | Self::CatchingUp)
+    }
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Verdict {
     /// Half of the members are lost.

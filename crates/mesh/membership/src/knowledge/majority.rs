@@ -66,6 +66,13 @@ impl Knowledge {
         self.verdict.lacks_half
     }
 
+    /// Whether this node still reaches half of the nodes that were up within `period` before `event`. It may then act for
+    /// a node that has failed. Unlike [`Self::lacks_half`], exactly half is enough, so that a realm of two has a failover.
+    pub fn reaches_half_since(&self, event: Instant, period: Duration) -> bool {
+        let lost = self.failures().filter(|(_, since)| event.saturating_duration_since(*since) < period);
+        lost.count() <= self.up.len() + 1
+    }
+
     fn discount_losses(&mut self, probes: Probes, now: Instant) {
         if self.counted_losses().next().is_none() {
             return;

@@ -298,7 +298,7 @@ impl Task {
         peers.sort_unstable_by_key(|peer| peer.peer);
         let mut meeting_port = self.bootstrap.status();
         let bootstrap = meeting_port.split_off(self.config.meeting_port.len());
-        self.shared.status.store(Arc::new(Status {
+        let status = Arc::new(Status {
             nat: self.nat,
             symmetric: self.nat != Nat::Public && self.is_behind_symmetric_nat(),
             firewalled: !self.is_public && self.reach.is_firewalled(),
@@ -316,8 +316,14 @@ impl Task {
             unreached: self.unreached(now),
             cloned: self.refused.is_some_and(|(_, at)| now.saturating_duration_since(at) < REFUSAL),
             ..Status::default()
-        }));
+        });
+        let before = self.shared.status.swap(Arc::clone(&status));
         self.shared.peers.store(Arc::new(peers));
+
+        let contacts = |status: &Status| (status.peers > 0, status.connections > 0);
+        if contacts(&before) != contacts(&status) || before.bootstrap != status.bootstrap {
+            self.shared.contacts.send_replace(());
+        }
     }
 }
 

@@ -139,6 +139,7 @@ impl CopyList {
 
         // A replica that has just started may lack the last changes, until it hears from a leader.
         let stale_from = Instant::now() + LEADER_WAIT;
+        let mut complaint = None;
         let is_assumed = loop {
             let is_late = Instant::now() >= stale_from;
             let was_uninformed = self.is_uninformed();
@@ -150,17 +151,20 @@ impl CopyList {
                 Err(_) if is_late && self.has_list() => break was_uninformed,
                 // The store does not answer a node that seeks its realm, but a realm without streams has no copies.
                 Err(_) if is_late && was_uninformed && catalog.stores_nothing() => break true,
-                Err(rejection) if Instant::now() >= stale_from + LEADER_WAIT => self.report_wait(&rejection, status),
+                Err(rejection) if Instant::now() >= stale_from + LEADER_WAIT => {
+                    complaint = self.report_wait(&rejection, status)
+                }
                 Err(_) => {}
             }
             sleep(RETRY).await;
         };
 
         self.is_assumed.store(is_assumed, Ordering::Release);
-        status.lock().problem.take_if(|problem| problem.starts_with(WAITS));
+        status.lock().problem.take_if(|problem| complaint.as_ref() == Some(problem));
     }
 
-    fn report_wait(&self, rejection: &Rejection, status: &Mutex<LinkStatus>) {
+    /// Returns the problem as the status has it.
+    fn report_wait(&self, rejection: &Rejection, status: &Mutex<LinkStatus>) -> Option<String> {
         // `Standby` would tell the operator that another node has the uplink.
         let state = if self.context.candidates().is_empty() { State::Offline } else { State::Standby };
         let mut status = status.lock();
@@ -170,6 +174,7 @@ impl CopyList {
         if !self.is_assumed() {
             status.enter(state);
         }
+        status.problem.clone()
     }
 
     /// Keeps the last list while no replica answers.

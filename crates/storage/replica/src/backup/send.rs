@@ -95,7 +95,7 @@ async fn read(shared: &Shared, sink: &Sink) -> Result<()> {
     shared.read_index().await?;
     let confirmed = shared.readable_index.load(Ordering::SeqCst);
     let term = shared.view.borrow().term;
-    let vote = shared.local.lock().vote.ok_or_else(LogError::not_running)?;
+    let vote = shared.local.borrow().vote.ok_or_else(LogError::not_running)?;
 
     let replica = shared.running()?;
     let export = Arc::new(replica.read(Store::export).await?);

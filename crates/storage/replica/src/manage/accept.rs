@@ -62,7 +62,7 @@ async fn answer_calls(shared: &Shared, mut channel: Channel) -> Result<()> {
 }
 
 fn accept_invitation(shared: &Shared, source: PeerId, id: LogId) -> Option<u64> {
-    let Local { phase, vote } = shared.local.lock().clone();
+    let Local { phase, vote } = shared.local.borrow().clone();
     match phase {
         Phase::Running(_) => return vote.filter(|vote| LogId::of(*vote) == id).map(|vote| vote.replica),
         // The leader may have chosen this node before it retired, or while the two were cut off from each other.

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures::future::OptionFuture;
 use sinew_connection::clock;
 use sinew_observe::Health;
 use tokio::time::sleep;
@@ -13,6 +12,7 @@ use crate::hold::Reason;
 use crate::host;
 use crate::machine::Application;
 use crate::network::Tag;
+use crate::news::News;
 use crate::notice::{Counts, Notice};
 use crate::outage::{Departures, Outage};
 use crate::seen;
@@ -30,9 +30,7 @@ const NAME_CHARS: usize = 32;
 
 /// Never returns. It does not wait for the disk, which may hang.
 pub(crate) async fn run(shared: Arc<Shared>, application: Arc<dyn Application>, health: Health) {
-    let mut members = shared.network.as_ref().map(|network| network.changes());
-    let mut view = shared.view.subscribe();
-    let mut seen = shared.seen.subscribe();
+    let mut news = News::of(&shared);
     let mut probation_end = None;
     let mut counted_at = clock::now();
     let mut full_streams = 0;
@@ -70,9 +68,7 @@ pub(crate) async fn run(shared: Arc<Shared>, application: Arc<dyn Application>, 
 
         sleep(PAUSE).await;
         has_news = tokio::select! {
-            Some(Ok(())) = OptionFuture::from(members.as_mut().map(|members| members.changed())) => true,
-            _ = view.changed() => true,
-            _ = seen.changed() => true,
+            () = news.next() => true,
             () = sleep(INTERVAL), if had_replica || shared.has_replica() => false,
         };
     }
@@ -80,22 +76,20 @@ pub(crate) async fn run(shared: Arc<Shared>, application: Arc<dyn Application>, 
 
 /// A log belongs to the inviting side once its node could as well have created it there.
 fn review_standing(shared: &Shared, probation_end: &mut Option<Instant>) {
-    let Some((network, id)) =
-        shared.network.as_ref().zip(shared.log_id()).filter(|(_, id)| !shared.is_accepted(id.log))
-    else {
+    let Some(id) = shared.log_id().filter(|id| !shared.is_accepted(id.log)) else {
         *probation_end = None;
         return;
     };
 
     // An inviter may be gone for good. Then a long time among the other members has to do.
-    let all_answer = network.silent_bootstrap().is_empty();
-    let probation = if all_answer { PROBATION } else { shared.config.heal_after.max(PROBATION) };
-    let has_joined = !network.is_joining() && (all_answer || !network.paths().is_empty());
+    let realm = shared.realm();
+    let probation = if realm.may_create_store() { PROBATION } else { shared.config.heal_after.max(PROBATION) };
+    let has_joined = realm.may_create_store() || realm.has_members();
 
     let now = clock::now();
     let is_unbeaten = has_joined && shared.verdict().beaten_by.is_none();
     *probation_end = is_unbeaten.then(|| probation_end.iter().copied().fold(now + probation, Instant::min));
-    if network.is_inviter() || probation_end.is_some_and(|end| end <= now) {
+    if realm.addresses().includes_own || probation_end.is_some_and(|end| end <= now) {
         shared.accept(id.log);
     }
 }

@@ -100,7 +100,7 @@ impl Info {
         let retired = shared.retired.is_set();
         let offer = if draining || retired { Offer::Never } else { shared.config.offer };
         let newcomer = shared.is_newcomer();
-        let replica = shared.local.lock().vote.map(|vote| vote.replica);
+        let replica = shared.local.borrow().vote.map(|vote| vote.replica);
         let copied_before = shared.copied_before.load(Ordering::Relaxed);
         Self {
             region: shared.config.region.clone(),

@@ -3,6 +3,7 @@
 //! A node first marks itself as creating, and then asks all members. Of two nodes that try at once, at least one sees
 //! the other's mark and tries again later.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -32,22 +33,27 @@ pub(crate) async fn ensure(shared: &Shared, without: &[String], single: bool) ->
     }
 
     let begun = clock::now();
+    let mut changes = shared.watch_realm();
     while !shared.has_replica() && !shared.other_replicas().iter().any(|(peer, _)| peer.up) {
         check_holds(shared)?;
 
-        let is_joining = shared.is_joining() && without.is_empty();
-        // After losing its disk, this node knows no other sign of the nodes that had replicas.
-        let network = shared.network.as_ref().filter(|_| without.is_empty());
-        let silent = network.map(|network| network.silent_bootstrap()).unwrap_or_default();
-        if !is_joining && !silent.is_empty() && clock::since(begun) > BOOTSTRAP_WAIT {
-            return Err(no_answer(&silent, "all"));
+        let realm = Arc::clone(&changes.borrow_and_update());
+        let (silent, is_alone) = (&realm.addresses().silent, realm.awaits_first_member());
+        let may_create = realm.may_create_store() || !without.is_empty();
+        if !may_create && !is_alone && clock::since(begun) > BOOTSTRAP_WAIT {
+            return Err(no_answer(silent, "all"));
         } else if clock::since(begun) > TIMEOUT {
             let alone = format!("{}; if they have none, pass `--without all` to `sinew stream create`", not_joined());
-            return Err(if is_joining { LogError::Refused(alone) } else { LogError::no_leader() });
-        } else if !is_joining && silent.is_empty() && attempt(shared, without, single).await? {
+            return Err(if may_create { LogError::no_leader() } else { LogError::Refused(alone) });
+        } else if may_create && attempt(shared, without, single).await? {
             break;
         }
-        sleep(Duration::from_millis(host::random_in(20..300))).await;
+
+        // The pause is random, so that two nodes that have tried at once do not meet again.
+        tokio::select! {
+            () = sleep(Duration::from_millis(host::random_in(20..300))) => {}
+            Ok(()) = changes.changed(), if !may_create => {}
+        }
     }
     Ok(())
 }

@@ -53,7 +53,7 @@ async fn find(
             let current = view.borrow_and_update().clone();
             if let Some(node) = local(&current) {
                 return Ok(node);
-            } else if has_no_log() && !shared.is_joining() {
+            } else if has_no_log() && !shared.realm().awaits_first_member() {
                 // Clients would take `NoLog` to mean that their key or stream does not exist.
                 return Err(Hold::restore(shared).map_or(LogError::NoLog, LogError::unavailable));
             }
@@ -80,13 +80,14 @@ pub(crate) fn why_unavailable(shared: &Shared) -> LogError {
 }
 
 fn not_met(shared: &Shared) -> LogError {
-    let silent = shared.network.as_ref().map(|network| network.silent_bootstrap()).unwrap_or_default();
+    let realm = shared.realm();
+    let silent = &realm.addresses().silent;
     if let Some(hold) = Hold::restore(shared) {
         LogError::unavailable(hold)
-    } else if silent.is_empty() || shared.is_joining() {
+    } else if silent.is_empty() || realm.awaits_first_member() {
         not_joined()
     } else {
-        LogError::unavailable(no_answer(&silent, "all"))
+        LogError::unavailable(no_answer(silent, "all"))
     }
 }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use sinew_connection::clock;
 use sinew_observe::{FirstReadiness, Health, Scope};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
 
 use super::calls::{Call, Info, call, roll_call};
@@ -19,16 +19,13 @@ use super::locate;
 use crate::arrival::Arrival;
 use crate::consensus::members::{MAX_REPLICAS, Members, Placement};
 use crate::error::{LogError, Result};
+use crate::news::News;
 use crate::shared::{Offer, Shared};
 
 /// The name of a new node's health check. It fails for a moment at each first start, and logs what lasts longer itself.
 pub const ROLLOUT_CHECK: &str = "rollout";
 
 const INTERVAL: Duration = Duration::from_millis(500);
-/// Nothing signals the end of a join, which takes milliseconds on one host.
-const SHORTEST_POLL: Duration = Duration::from_millis(2);
-/// Nothing signals the answer of an address to join.
-const SEARCH_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a new node waits for a first member, and then for a leader. Without one, nobody can make a copy.
 const LEADER_WAIT: Duration = Duration::from_secs(10);
 /// How long it waits for a member that says that it leads, or for replicas that may be electing one.
@@ -77,10 +74,8 @@ fn why_unready(shared: &Shared, first: &FirstReadiness) -> Option<String> {
     let arrival = shared.arrival.lock().clone();
     match arrival {
         Arrival::Joining(since) if clock::since(since) < LEADER_WAIT && !first.is_past() => {
-            let network = shared.network.as_ref().filter(|network| !network.inviters().is_empty())?;
-            // In the order of the join, so that no step slips through between two readings.
-            let has_realm = network.is_meeting_realm() || network.is_joining() || !network.paths().is_empty();
-            has_realm.then(|| LOOKING.to_owned())
+            let realm = shared.realm();
+            (realm.is_told_to_join() && !realm.is_alone()).then(|| LOOKING.to_owned())
         }
         Arrival::Waiting(reason) => Some(reason),
         _ => None,
@@ -90,14 +85,13 @@ fn why_unready(shared: &Shared, first: &FirstReadiness) -> Option<String> {
 /// Why a node that expects a store has no way to get it.
 fn why_lost(shared: &Shared) -> Option<String> {
     let expects_store = shared.config.expected == Some(true) && !shared.config.remembers_members;
-    let network = shared.network.as_ref().filter(|network| expects_store && !network.inviters().is_empty())?;
-    let sees_store = shared.has_replica() || !shared.other_replicas().is_empty();
-    // A seed may be the first node of its realm, unless its invite shows that the realm has run before.
-    if sees_store || ((network.has_reached_realm() || network.is_inviter()) && !network.misses_earlier_hosts()) {
+    let realm = shared.realm();
+    let sees_store = || shared.has_replica() || !shared.other_replicas().is_empty();
+    if !expects_store || !realm.is_told_to_join() || realm.has_reached_addresses() || sees_store() {
         return None;
     }
 
-    let silent = network.silent_bootstrap();
+    let silent = &realm.addresses().silent;
     let place = if silent.is_empty() { "its addresses to join".to_owned() } else { silent.join(", ") };
     Some(format!(
         "`store.expected` is set, and this new node has not reached its realm at {place}. Stop no other node. Check the \
@@ -108,13 +102,17 @@ fn why_lost(shared: &Shared) -> Option<String> {
 async fn search_realm(shared: &Shared) {
     let begun = clock::now();
     let mut has_warned = false;
+    let mut news = News::of(shared);
     while let Some(reason) = why_lost(shared) {
         if !has_warned && clock::since(begun) >= LEADER_WAIT {
             warn!(%reason, "this new node is not ready");
             has_warned = true;
         }
         shared.arrival.lock().hold(reason);
-        sleep(if has_warned { INTERVAL } else { SEARCH_INTERVAL }).await;
+        tokio::select! {
+            () = news.next() => {}
+            () = sleep(LEADER_WAIT.saturating_sub(clock::since(begun))), if !has_warned => {}
+        }
     }
     shared.arrival.lock().restart();
 }
@@ -125,7 +123,7 @@ async fn arrive(shared: Arc<Shared>, first: FirstReadiness) {
     }
 
     let Some(mut changes) = shared.network.as_ref().map(|network| network.changes()) else { return };
-    while shared.paths().is_empty() && changes.changed().await.is_ok() {}
+    let _closed = shared.watch_realm().wait_for(|realm| realm.has_members()).await.is_err();
 
     if let Some(reason) = why_unready(&shared, &first) {
         shared.arrival.lock().hold(reason);
@@ -144,14 +142,15 @@ async fn has_store(shared: &Shared) -> bool {
     let sees_replica = || !locate::replicas(shared).is_empty();
     let knows_replica = |info: &Info| info.running || info.replicas_seen.iter().any(|peer| peer.up);
     let begun = clock::now();
+    let mut news = News::of(shared);
     while !sees_replica() && clock::since(begun) < LEADER_WAIT {
         let mut members: Vec<_> = shared.peers().iter().filter(|peer| peer.up).map(|peer| peer.node).collect();
         let is_large = members.len() > FEW_MEMBERS;
-        let is_meeting = shared.network.as_ref().is_some_and(|network| network.is_meeting_realm());
+        let patience = if is_large { LEADER_WAIT } else { INTERVAL }.saturating_sub(clock::since(begun));
 
         // The size of the realm is known only with the list of its members.
-        if is_meeting && (is_large || clock::since(begun) < INTERVAL) {
-            sleep((clock::since(begun) / 4).clamp(SHORTEST_POLL, INTERVAL)).await;
+        if shared.realm().is_joining() && !patience.is_zero() {
+            let _no_news = timeout(patience, news.next()).await;
             continue;
         } else if is_large {
             break;

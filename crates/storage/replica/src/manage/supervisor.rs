@@ -72,7 +72,7 @@ impl Supervisor {
     pub(crate) fn new(shared: Arc<Shared>, application: Arc<dyn Application>, health: Health) -> Self {
         let path = shared.config.data_dir.as_deref().map(store_directory).unwrap_or_default();
         if host::may_exist(&path) {
-            shared.local.lock().phase = Phase::Starting;
+            shared.local.send_modify(|local| local.phase = Phase::Starting);
         }
         let mut directory = host::directory(&path, shared.space());
         directory.cache_bytes = shared.config.cache_bytes;
@@ -151,7 +151,7 @@ impl Supervisor {
     }
 
     fn set_phase(&self, phase: Phase) {
-        self.shared.local.lock().phase = phase;
+        self.shared.local.send_modify(|local| local.phase = phase);
     }
 
     fn fresh_vote(&self, id: LogId) -> Vote {

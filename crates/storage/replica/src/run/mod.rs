@@ -64,12 +64,12 @@ pub(crate) async fn run(
     let (flushes, keeper_ended) = worker::start(TableKeeper { flusher, unsaved, wait: MERGE_POLL }, &running.events)?;
     let (keep_maintaining, maintenance_ended) = worker::start(maintenance, &running.events)?;
 
-    shared.local.lock().phase = Phase::Running(running.clone());
+    shared.local.send_modify(|local| local.phase = Phase::Running(running.clone()));
     // In a task of its own, a panic stops only the replica.
     let task =
         Task::new(Arc::clone(&shared), application, core, running, links, writes, Backlog::new(applied, flushes));
     let result = tokio::spawn(task.run(inputs, stop)).await;
-    shared.local.lock().phase = Phase::Starting;
+    shared.local.send_modify(|local| local.phase = Phase::Starting);
     shared.set_view(View::default());
     *shared.cache.write() = Cache::default();
     drop(keep_maintaining);

@@ -8,6 +8,8 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use sinew_connection::{Channel, Greeting, clock};
 use sinew_link::{Link, LinkConfig, Transport};
+use sinew_membership::knowledge::Standing;
+use sinew_membership::view::{Addresses, Company, RealmView};
 use sinew_pubsub::{NodeInterest, PubSub, Remote};
 use sinew_topic::Pattern;
 use sinew_wire::PeerId;
@@ -101,6 +103,7 @@ pub(super) struct Mesh {
     dice: Dice,
     members: Mutex<BTreeMap<usize, Member>>,
     changed: watch::Sender<()>,
+    view: watch::Sender<Arc<RealmView>>,
 }
 
 impl Mesh {
@@ -123,7 +126,8 @@ impl Mesh {
         pubsub.set_node(id_of(machine));
 
         let changed = watch::Sender::default();
-        (Arc::new(Self { realm, machine, inviters, pubsub, dice, members: Mutex::default(), changed }), dialled)
+        let view = watch::Sender::new(view_of(machine, &inviters, &[]));
+        (Arc::new(Self { realm, machine, inviters, pubsub, dice, members: Mutex::default(), changed, view }), dialled)
     }
 
     /// Never returns.
@@ -139,6 +143,10 @@ impl Mesh {
                     self.listen_to(other);
                 }
             }
+
+            let up: Vec<_> = self.met().into_iter().filter(|other| self.is_up(*other)).collect();
+            let now = view_of(self.machine, &self.inviters, &up);
+            self.view.send_if_modified(|view| std::mem::replace(view, now) != *view);
         }
     }
 
@@ -252,6 +260,27 @@ impl Mesh {
     }
 }
 
+fn view_of(machine: usize, inviters: &[usize], up: &[usize]) -> Arc<RealmView> {
+    let (answered, silent): (Vec<_>, Vec<_>) =
+        inviters.iter().copied().filter(|inviter| *inviter != machine).partition(|inviter| up.contains(inviter));
+    let company = match (up, &silent[..]) {
+        ([], []) => Company::Alone,
+        ([], _) => Company::Expected,
+        _ => Company::Members,
+    };
+
+    let addresses = Addresses {
+        configured: inviters.iter().copied().map(name_of).collect(),
+        count: inviters.len(),
+        is_answered: inviters.is_empty() || !answered.is_empty(),
+        nodes: answered.into_iter().map(id_of).collect(),
+        silent: silent.into_iter().map(name_of).collect(),
+        includes_own: inviters.contains(&machine),
+        misses_earlier_hosts: false,
+    };
+    Arc::new(RealmView::new(Standing::Met, company, addresses, false))
+}
+
 fn peer(machine: usize, member: &Member) -> Peer {
     Peer { node: id_of(machine), name: name_of(machine), up: member.up_since.is_some() }
 }
@@ -323,42 +352,8 @@ impl Network for Mesh {
         });
     }
 
-    fn is_joining(&self) -> bool {
-        self.inviters.iter().any(|inviter| *inviter != self.machine) && self.paths().is_empty()
-    }
-
-    fn is_meeting_realm(&self) -> bool {
-        false
-    }
-
-    fn has_reached_realm(&self) -> bool {
-        self.inviters.is_empty() || self.inviters.iter().any(|inviter| self.is_up(*inviter))
-    }
-
-    fn silent_bootstrap(&self) -> Vec<String> {
-        let others = self.inviters.iter().copied().filter(|inviter| *inviter != self.machine);
-        others.filter(|inviter| !self.is_up(*inviter)).map(name_of).collect()
-    }
-
-    fn inviters(&self) -> Vec<String> {
-        self.inviters.iter().copied().map(name_of).collect()
-    }
-
-    fn addresses(&self) -> crate::network::Addresses {
-        let up = self.inviters.iter().copied().filter(|inviter| self.is_up(*inviter));
-        crate::network::Addresses { count: self.inviters.len(), nodes: up.map(id_of).collect() }
-    }
-
-    fn is_founder(&self) -> bool {
-        false
-    }
-
-    fn misses_earlier_hosts(&self) -> bool {
-        false
-    }
-
-    fn is_inviter(&self) -> bool {
-        self.inviters.contains(&self.machine)
+    fn view(&self) -> watch::Receiver<Arc<RealmView>> {
+        self.view.subscribe()
     }
 
     fn paths(&self) -> Vec<PeerPath> {

@@ -79,6 +79,8 @@ pub(crate) struct Driver {
     changes: LocalChanges,
     /// Where our client listeners can be reached.
     data: ClientAddresses,
+    /// The client addresses for which the record has no room.
+    left_out: Vec<String>,
     /// The overlay's current addresses.
     mesh: Vec<String>,
     /// Failed members, which may only be unreachable. Bounded by the number that the membership remembers.
@@ -117,6 +119,7 @@ impl Driver {
             pubsub,
             changes,
             data,
+            left_out: Vec::new(),
             away: HashMap::new(),
             on_first_member: Some(on_first_member),
             is_review_due: true,

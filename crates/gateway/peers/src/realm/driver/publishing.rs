@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use sinew_membership::{Interest, Key, MAX_GROUPS, ServiceSummary, Tag, Value};
 use sinew_pubsub::NodeInterest;
-use tracing::warn;
+use tracing::{info, warn};
 
 use super::Driver;
 
@@ -22,7 +22,14 @@ impl Driver {
             );
         }
 
-        let data = tags.after((self.data)(&self.mesh));
+        let addresses = (self.data)(&self.mesh);
+        let data = tags.after(addresses.clone());
+        let left_out: Vec<_> = addresses.into_iter().filter(|address| !data.contains(address)).collect();
+        if left_out != self.left_out && !left_out.is_empty() {
+            info!(?left_out, "the node's record has no room for these addresses; choose some with `mesh.advertise`");
+        }
+        self.left_out = left_out;
+
         self.membership.set_addresses(data, self.mesh.clone(), Instant::now());
     }
 

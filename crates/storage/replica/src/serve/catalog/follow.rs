@@ -279,7 +279,8 @@ impl Follower {
                 contents = Contents::default();
             }
             let encoded = file::encode(&contents, realm);
-            let is_needless = saved.is_none() && !contents.knowledge.has_streams() && (is_users || !log.has_inviters());
+            let is_needless =
+                saved.is_none() && !contents.knowledge.has_streams() && (is_users || !log.realm().is_told_to_join());
             if is_needless || saved.as_ref() == Some(&encoded) {
                 let _never_closed = changes.changed().await;
                 continue;

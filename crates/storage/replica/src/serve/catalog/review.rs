@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures::future::OptionFuture;
 use sinew_connection::clock;
+use sinew_membership::view::RealmView;
 use sinew_observe::Health;
 use sinew_observe::api::StoredTopics;
 use tokio::time::sleep;
@@ -15,10 +15,6 @@ use super::handle::Catalog;
 use super::presence::{Facts, Opinion, judge};
 use crate::bugs::Bug;
 use crate::network::{Network, Tag};
-
-/// Nothing signals the answer of an address, so an undecided node polls. The pause grows with its age.
-const SHORTEST_POLL: Duration = Duration::from_millis(20);
-const LONGEST_POLL: Duration = Duration::from_secs(1);
 
 /// A node that has answered needs a moment to become a member, and to say what it has.
 const INTRODUCTION: Duration = Duration::from_secs(1);
@@ -52,19 +48,22 @@ impl Review {
 
     /// Never returns.
     pub(super) async fn run(&mut self) {
-        let started = clock::now();
-        let mut members = self.network().map(Network::changes);
+        let mut news = self.catalog.local.log.news();
         let mut state = self.catalog.state.subscribe();
         let mut replica = self.catalog.local.topics_changed.subscribe();
         loop {
+            // Taken first, so that a deadline that passes during the update is not lost.
+            let now = clock::now();
             self.update();
 
-            let is_decided = self.knowledge().has_streams() || self.opinion == Some(Opinion::NoStore);
+            let introduced = self.all_answer_since.map(|since| since + INTRODUCTION);
+            let reported = self.in_doubt_since.map(|since| since + ORDINARY_DOUBT);
+            let deadline = introduced.into_iter().chain(reported).filter(|at| *at > now).min();
             tokio::select! {
-                Some(Ok(())) = OptionFuture::from(members.as_mut().map(|members| members.changed())) => {}
+                () = news.next() => {}
                 _ = state.changed() => {}
                 _ = replica.changed() => {}
-                () = sleep((clock::since(started) / 16).clamp(SHORTEST_POLL, LONGEST_POLL)), if !is_decided => {}
+                () = sleep(deadline.map_or(Duration::ZERO, |at| at - now)), if deadline.is_some() => {}
             }
         }
     }
@@ -89,24 +88,28 @@ impl Review {
     fn has_outdated_copy(&self) -> bool {
         let log = &self.catalog.local.log;
         let is_copy = log.config().data_dir.is_none() && self.knowledge().has_streams() && !log.exists();
-        let Some(network) = self.network().filter(|_| is_copy) else { return false };
+        if !is_copy {
+            return false;
+        }
 
-        let (known, count) = self.addresses_without_store(network);
-        known == count && known > usize::from(network.is_inviter())
+        let realm = log.realm();
+        let (known, count) = self.addresses_without_store(&realm);
+        known == count && known > usize::from(realm.addresses().includes_own)
     }
 
     /// How many nodes at this node's addresses know of no store, and how many nodes the addresses name.
-    fn addresses_without_store(&self, network: &dyn Network) -> (usize, usize) {
-        let addresses = network.addresses();
+    fn addresses_without_store(&self, realm: &RealmView) -> (usize, usize) {
+        let addresses = realm.addresses();
         let members = self.catalog.opinions();
         let others = members.iter().filter(|(peer, opinion)| opinion.is_some() && addresses.nodes.contains(&peer.node));
 
-        let known = others.count() + usize::from(addresses.count > 0 && network.is_inviter());
+        let known = others.count() + usize::from(addresses.count > 0 && addresses.includes_own);
         (known, addresses.count.max(known))
     }
 
     fn decide(&mut self) -> Option<Opinion> {
-        let facts = self.facts();
+        let realm = self.catalog.local.log.realm();
+        let facts = self.facts(&realm);
         let (opinion, mut doubt) = judge(&facts);
 
         let log = &self.catalog.local.log;
@@ -116,7 +119,7 @@ impl Review {
         }
 
         // What a node finds while it has nobody to join says nothing about a realm that it joins later.
-        let is_lasting = opinion == Some(Opinion::NoStore) && (facts.was_without_store || log.has_inviters());
+        let is_lasting = opinion == Some(Opinion::NoStore) && (facts.was_without_store || realm.is_told_to_join());
         self.catalog.edit(|state| {
             state.contents.knowledge = if is_lasting { Knowledge::NoStore } else { Knowledge::Unknown };
             state.doubt = doubt;
@@ -125,29 +128,28 @@ impl Review {
         opinion
     }
 
-    fn facts(&mut self) -> Facts {
+    fn facts(&mut self, realm: &RealmView) -> Facts {
         let log = &self.catalog.local.log;
         let has_patterns = !self.catalog.state.borrow().contents.patterns.is_empty();
         let facts = Facts {
             sees_store: has_patterns || log.exists(),
             expected: log.config().expected,
             restore_awaited_by: log.restore_awaited_by(),
-            was_without_store: self.knowledge() == Knowledge::NoStore
-                || self.network().is_some_and(Network::is_founder),
+            was_without_store: self.knowledge() == Knowledge::NoStore || realm.is_founder(),
             has_met_all: true,
             ..Facts::default()
         };
-        let Some(network) = log.network().filter(|_| log.has_inviters() && !facts.was_without_store) else {
+        if !realm.is_told_to_join() || facts.was_without_store {
             return facts;
-        };
+        }
 
-        let all_answer = !network.is_joining() && network.silent_bootstrap().is_empty();
-        self.all_answer_since = all_answer.then(|| self.all_answer_since.unwrap_or_else(clock::now));
+        self.all_answer_since = realm.may_create_store().then(|| self.all_answer_since.unwrap_or_else(clock::now));
 
         let has_met_all = self.all_answer_since.is_some_and(|since| clock::since(since) >= INTRODUCTION);
-        let (known, count) = self.addresses_without_store(network);
-        let has_majority = self.joins() && network.is_inviter() && 2 * known > count;
-        Facts { joins: self.joins(), has_majority, has_met_all, members: self.opinions(has_met_all), ..facts }
+        let (known, count) = self.addresses_without_store(realm);
+        let joins = realm.names_others();
+        let has_majority = joins && realm.addresses().includes_own && 2 * known > count;
+        Facts { joins, has_majority, has_met_all, members: self.opinions(has_met_all), ..facts }
     }
 
     /// Leaves out the undecided members that have come after this node had met all its addresses. Each new node is
@@ -164,18 +166,13 @@ impl Review {
         members
     }
 
-    /// Whether its addresses name another node.
-    fn joins(&self) -> bool {
-        self.network().is_some_and(|network| network.addresses().count > usize::from(network.is_inviter()))
-    }
-
     fn report(&mut self) {
         let doubt = self.catalog.state.borrow().doubt.clone();
         self.in_doubt_since = doubt.as_ref().map(|_| self.in_doubt_since.unwrap_or_else(clock::now));
 
         let is_long = self.in_doubt_since.is_some_and(|since| clock::since(since) >= ORDINARY_DOUBT);
-        let silent = || self.network().map(Network::silent_bootstrap).unwrap_or_default();
-        let cause = doubt.filter(|_| is_long).map(|doubt| doubt.explain(&silent()));
+        let realm = self.catalog.local.log.realm();
+        let cause = doubt.filter(|_| is_long).map(|doubt| doubt.explain(&realm.addresses().silent));
         match &cause {
             _ if cause == self.reported => {}
             Some(cause) => tracing::warn!(%cause, "acknowledgements are held until the stored topics are known"),
@@ -184,7 +181,8 @@ impl Review {
 
         let log = &self.catalog.local.log;
         let has_streams = self.knowledge().has_streams();
-        let needs_expected = has_streams && log.config().expected.is_none() && !self.joins() && log.is_elsewhere();
+        let needs_expected =
+            has_streams && log.config().expected.is_none() && !realm.names_others() && log.is_elsewhere();
         if has_streams || cause != self.reported {
             let topics = StoredTopics { unknown: cause.clone(), needs_expected };
             self.health.state_facts(|facts| facts.stored_topics = Some(topics));
