@@ -29,6 +29,7 @@ try {
 }
 
 await tab?.close();
-await site?.backend.client.close();
+// The backend's last ticks may have been lost with a node that a check has stopped.
+await site?.backend.client.close().catch(() => undefined);
 await mesh.end();
 process.exit();
