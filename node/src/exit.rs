@@ -41,6 +41,11 @@ pub(crate) fn failure(code: Code, text: impl Into<String>) -> anyhow::Error {
     Failure { code, text: text.into() }.into()
 }
 
+/// Ends a command whose output may be out of date or incomplete, for this `reason`.
+pub(crate) fn partial(reason: impl std::fmt::Display) -> anyhow::Error {
+    failure(Code::TimedOut, format!("{reason}; with --stale, that is no error"))
+}
+
 /// An error in the command line or in a file that it names.
 pub(crate) fn usage(problem: impl std::fmt::Display) -> anyhow::Error {
     failure(Code::Usage, problem.to_string())

@@ -70,6 +70,7 @@ if _typing.TYPE_CHECKING:
         ScheduleInfo,
         Service,
         ServiceChange,
+        ServicesReport,
         Settled,
         Stale,
         Stored,
@@ -87,7 +88,7 @@ __all__ = [
     "Job", "JobInfo", "JobLost", "Json", "Lagged", "Lock", "LockLost", "LookupReport", "Match", "Message", "NoProvider",
     "Node", "NotFound", "ObjectInfo", "Objects", "Overloaded", "Presence", "PresenceView", "Queue", "Receipt", "Reply",
     "Report", "Request", "Resumed", "Resync", "RetainedView", "Retry", "Runner", "ScheduleInfo", "Service",
-    "ServiceChange", "Serving", "Settled", "Stale", "Stored", "StoredMessage", "Stream", "StreamInfo", "Subscription",
+    "ServiceChange", "ServicesReport", "Serving", "Settled", "Stale", "Stored", "StoredMessage", "Stream", "StreamInfo", "Subscription",
     "TimedOut", "TopicInfo", "Transaction", "UnknownOutcome", "View", "ViewChange", "WrongRevision", "blocking",
     "connect", "embedded",
 ]  # fmt: skip

@@ -434,6 +434,11 @@ class Client(Closing):
         """The services of the realm, sorted by name."""
         return [records.Service(*row) for row in await self._run(_native.services(self._native))]
 
+    async def services_report(self) -> records.ServicesReport:
+        """Like `services`, and names the nodes whose services may be missing."""
+        rows, missing = await self._run(_native.services_report(self._native))
+        return records.ServicesReport([records.Service(*row) for row in rows], missing, not missing)
+
     @opens
     async def watch_services(self, prefix: str = "") -> Feed[records.ServiceChange | records.Resync]:
         """The services whose names start with `prefix`, and then each change."""

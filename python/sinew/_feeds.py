@@ -51,10 +51,22 @@ class Feed(Closing, Generic[T]):
         source: _native.Source | _native.Subscription,
         convert: Callable[[Any], T],
         follow: bool = True,
+        is_stale: bool = False,
     ) -> None:
         self._session, self._name, self._source, self._convert, self._follow = session, name, source, convert, follow
         self._take = source.take
         self._left = TURN
+        self._missed, self._began_stale, self._is_stale = 0, is_stale, False
+
+    @property
+    def missed(self) -> int:
+        """How many messages were dropped or removed before they could be read. A stored gap of unknown size is 1."""
+        return self._missed
+
+    @property
+    def is_stale(self) -> bool:
+        """Whether a reader may be behind: no leader is reachable, or its stream is a copy that lags."""
+        return self._began_stale or self._is_stale
 
     def __repr__(self) -> str:
         return f"<sinew.{type(self).__name__} {self._name}>"
@@ -109,6 +121,13 @@ class Feed(Closing, Generic[T]):
             return None
         if row == "caught-up" and not self._follow:
             self._source.close()
+        elif isinstance(row, int):
+            self._missed += row
+        elif row == "caught-up":
+            # From now on, events say whether a copy lags.
+            self._began_stale = False
+        else:
+            self._began_stale, self._is_stale = False, row == "stale"
         return _events().get(row) or records.Lagged(int(row))
 
     def _report(self, event: records.Event) -> None:

@@ -23,8 +23,8 @@ def message(row: Any) -> StoredMessage:
 
 
 def entry(row: Any) -> Entry:
-    key, value, revision, seconds, deleted, mark = row
-    return Entry(key, value, revision, datetime.fromtimestamp(seconds, UTC), deleted, mark)
+    key, value, revision, seconds, deleted, mark, is_stale = row
+    return Entry(key, value, revision, datetime.fromtimestamp(seconds, UTC), deleted, mark, is_stale)
 
 
 def stream_info(row: Any) -> StreamInfo:

@@ -198,8 +198,9 @@ class Stream(Managed):
         A number resumes: what was removed from there on is reported as `Lagged`. One beyond the next raises `Conflict`.
         Without `follow` it needs the store's leader, unless `stale` accepts data that may be out of date.
         """
-        source = await self._session.run(self._stream.read(_position(start), as_list(filter), follow or stale))
-        return Feed(self._session, self.name, source, _rows.message, follow)
+        reading = self._stream.read(_position(start), as_list(filter), follow or stale)
+        source, is_stale = await self._session.run(reading)
+        return Feed(self._session, self.name, source, _rows.message, follow, is_stale)
 
     @opens
     async def consume(

@@ -85,6 +85,16 @@ class Feed(_Closing[_feeds.Feed[Any]], Generic[T]):
     def __init__(self, inner: _feeds.Feed[Any], wrap: Callable[[Any], T] = lambda item: item) -> None:
         self._inner, self._wrap = inner, wrap
 
+    @property
+    def missed(self) -> int:
+        """How many messages were dropped or removed before they could be read. A stored gap of unknown size is 1."""
+        return self._inner.missed
+
+    @property
+    def is_stale(self) -> bool:
+        """Whether a reader may be behind: no leader is reachable, or its stream is a copy that lags."""
+        return self._inner.is_stale
+
     def __iter__(self) -> Iterator[T]:
         return map(self._wrap, _iterate(self._inner))
 

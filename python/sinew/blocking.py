@@ -192,6 +192,7 @@ class Client(_Closing[_client.Client]):
     lookup_report = _blocks(_client.Client.lookup_report)
     shutdown = _blocks(_client.Client.shutdown)
     services = _blocks(_client.Client.services)
+    services_report = _blocks(_client.Client.services_report)
     watch_services = _opens(_client.Client.watch_services, _feed)
     presence = _opens(_client.Client.presence, PresenceView)
     retained = _opens(_client.Client.retained, RetainedView)

@@ -190,6 +190,15 @@ class Service:
 
 
 @dataclass(frozen=True)
+class ServicesReport:
+    """The services of the realm, and the nodes that may have further services or instances."""
+
+    services: list[Service]
+    missing: list[str]
+    complete: bool
+
+
+@dataclass(frozen=True)
 class ServiceChange:
     name: str
     instances: int
@@ -298,6 +307,8 @@ class Entry(Readable):
     time: datetime
     deleted: bool
     _stored_mark: _marks.Mark = field(default=None, repr=False, compare=False)
+    is_stale: bool = field(default=False, compare=False)
+    """The key may have a newer value: the bucket is a copy that lags, or a listing or a watch has no leader."""
 
     def _bytes(self) -> bytes:
         return self.value

@@ -68,6 +68,16 @@ pub(crate) fn services(client: &Client) -> PyResult<Operation> {
     })
 }
 
+/// Gives the services, and the ids of the missing nodes.
+#[pyfunction]
+pub(crate) fn services_report(client: &Client) -> PyResult<Operation> {
+    client.operation(|client| async move {
+        let report = client.services_report().await?;
+        let rows: Vec<_> = report.services.into_iter().map(|of| (of.name, of.instances, of.nodes)).collect();
+        Ok(value((rows, report.missing.iter().map(ToString::to_string).collect::<Vec<_>>())))
+    })
+}
+
 /// Gives the matches, and the number of nodes that did not answer.
 #[pyfunction]
 pub(crate) fn find(client: &Client, question: String, wait: &Bound<'_, PyAny>) -> PyResult<Operation> {

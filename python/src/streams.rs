@@ -257,7 +257,8 @@ impl Stream {
         })
     }
 
-    /// Gives a source of stored messages, numbers of missed ones, and the names of other events.
+    /// Gives a source of stored messages, numbers of missed ones, and the names of other events. With it comes whether
+    /// the reader is stale at its start.
     fn read(&self, start: &Bound<'_, PyAny>, filter: Vec<String>, stale: bool) -> PyResult<Operation> {
         let (stream, start) = (self.filtered(filter)?, self::start(start)?);
         let item = |event| match event {
@@ -269,10 +270,12 @@ impl Stream {
         };
         Operation::new(async move {
             let reader = if stale { stream.read(start).await? } else { stream.read_current(start).await? };
+            let is_stale = reader.is_stale();
             Ok(made(move |_| {
-                Source::unfold(reader, move |mut reader| async move {
+                let source = Source::unfold(reader, move |mut reader| async move {
                     (Some(reader.next().await.map(item).map_err(Into::into)), reader)
-                })
+                });
+                Ok((source?, is_stale))
             }))
         })
     }
@@ -289,8 +292,9 @@ pub(crate) fn open_bucket(client: &Client, name: String) -> PyResult<Operation> 
     })
 }
 
-fn entry_row(entry: Entry) -> (String, bytes::Bytes, u64, f64, bool, MarkName) {
-    (entry.key, entry.value, entry.revision, timestamp(entry.time), entry.deleted, marks::name(entry.mark))
+fn entry_row(entry: Entry) -> (String, bytes::Bytes, u64, f64, bool, MarkName, bool) {
+    let Entry { key, value, revision, time, deleted, mark, is_stale, .. } = entry;
+    (key, value, revision, timestamp(time), deleted, marks::name(mark), is_stale)
 }
 
 fn entry_rows(entries: Vec<Entry>) -> Value {

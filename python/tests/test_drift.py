@@ -61,6 +61,7 @@ RENAMED = {
     "Push.header": "options.PushOptions.headers",
     "Queue.consumer": "Queue.work",
     "Queue.messages": "Queue.work",
+    "Reader.is_stale": "Feed.is_stale",
     "Replicas.at_least": "options.StreamOptions.replicas",
     "Runner.run_until": "Runner.stop",
     "ScheduleInfo.every_ms": "ScheduleInfo.every",

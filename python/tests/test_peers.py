@@ -40,6 +40,15 @@ def test_a_lookup_names_the_silent_node_and_waits_for_it(start, meeting_point, c
         wait_until(lambda: "the lookup may be incomplete" in caplog.text)
 
 
+def test_a_list_of_services_names_a_lost_node(start, meeting_point):
+    with sinew.blocking.embedded(mesh=meeting_point) as client:
+        robot, node = start_robot(start, client, meeting_point, "lost", 1)
+        wait_until(lambda: client.services_report() == sinew.ServicesReport(client.services(), [], True))
+
+        pause(robot)
+        wait_until(lambda: client.services_report() == sinew.ServicesReport([], [node], False))
+
+
 def test_a_call_to_all_calls_the_others_at_once_and_a_slow_node_when_it_answers(start, meeting_point):
     with sinew.blocking.embedded(mesh=meeting_point) as client:
         client.serve("robot.name", lambda _: "here")

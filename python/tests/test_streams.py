@@ -45,6 +45,17 @@ async def test_a_reader_that_resumes_is_told_what_it_cannot_get(client):
         await chat.read(5)
 
 
+def test_a_reader_of_a_period_counts_what_a_limit_has_dropped(sinew_client):
+    readings = sinew_client.stream("readings")
+    readings.create(keep_count=2)
+    for number in range(3):
+        sinew_client.publish_durable("readings.hall", number)
+
+    for start, missed in (datetime.now(UTC) - timedelta(hours=1), 1), ("first", 0):
+        reader = readings.read(start, follow=False)
+        assert ([message.seq for message in reader], reader.missed, reader.is_stale) == ([2, 3], missed, False)
+
+
 def test_settings_change_one_by_one(sinew_client):
     orders = sinew_client.stream("orders")
     orders.create(topics="shop.>", keep=60, keep_count=5, replicas=1)

@@ -12,7 +12,7 @@ NOT_FOUND = 4
 
 
 def counted(node: Node) -> int:
-    return sum(json.loads(row)["instances"] for row in node.sinew("svc", "ls", "--json").stdout.splitlines())
+    return sum(json.loads(row)["instances"] for row in node.sinew("svc", "ls", "--json", "--stale").stdout.splitlines())
 
 
 @contextlib.contextmanager

@@ -160,7 +160,7 @@ def test_every_node_of_a_hub_says_whether_a_leaf_is_up(nodes: Nodes) -> None:
     def all_say(state: str) -> None:
         for node, watcher in zip(others, watchers, strict=True):
             wait_until(lambda watcher=watcher: watcher.payloads(1) == [state], f"the leaf is {state}")
-            assert node.sinew("sub", f"$node.leaves.{name}", "--last", "--count=1").stdout.strip() == state.encode()
+            assert node.sinew("sub", f"$node.leaves.{name}", "--last", "--count=1", "--stale").stdout.strip() == state.encode()
             assert f'sinew_leaf_up{{name="{name}"}} {int(state == "up")}' in node.admin("/metrics")
             assert node.metric("sinew_leaves_down") == int(state == "down")
 

@@ -9,7 +9,7 @@ def test_the_load_of_a_procedure_from_zero_workers_to_a_backlog(nodes):
     near, far = nodes.mesh(2, listen=())
 
     def load():
-        row = json.loads(sinew(near.home, "svc", "load", "render", "--json", "--admin", near.ready["admin"]).stdout)
+        row = json.loads(sinew(near.home, "svc", "load", "render", "--stale", "--json", "--admin", near.ready["admin"]).stdout)
         return row["complete"] and [row[key] for key in ("running", "free", "waiting", "no_provider")]
 
     def metrics():

@@ -6,6 +6,7 @@ import urllib.request
 from nats.js import api
 
 from jetstream_support import HOUR, becomes, cli, fill, puller, refused, request, stored, take
+from nats_support import curl
 from nodes import PATIENCE, sinew, wait_until
 from store_support import wait_for_finding
 
@@ -35,7 +36,7 @@ def warnings(node, stream):
     """Whether the command and HTTP say that a stream may be out of date."""
     direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
     with direct.open(f"{node.url('http')}/streams/{stream}/messages", timeout=PATIENCE) as page:
-        return {b"stale:" in node.sinew("stream", "export", stream).stderr, json.load(page).get("stale", False)}
+        return {b"stale:" in node.sinew("stream", "export", stream, check=False).stderr, json.load(page).get("stale", False)}
 
 
 async def test_the_mirror_of_a_bucket_takes_over(js, mesh, name):
@@ -139,6 +140,7 @@ async def test_a_mirror_and_its_own_mirror_say_that_the_origin_is_lost(js, mesh,
     await js.delete_stream(name)
     for copy in copies:
         wait_until(lambda copy=copy: warnings(mesh[1], copy) == {True}, "the readers are warned")
+        assert [mesh[1].sinew("stream", "export", copy, *flag, check=False).returncode for flag in ([], ["--stale"])] == [3, 0]
         [state] = await states(js, copy)
         assert state["active"] > 1 and name in state["error"]["description"]
 
@@ -175,5 +177,8 @@ async def test_the_copy_of_a_leaf_says_that_its_origin_is_lost(nodes, jetstream)
     wait_until(lambda: b"stale:" in leaf.sinew("kv", "get", "config/mode").stderr, "a get warns")
     wait_until(lambda: b"stale:" in leaf.sinew("sub", "$kv.config.>", "--from=first", "--no-follow").stderr, "a replay warns")
     wait_until(lambda: warnings(leaf, "config") == {True}, "the readers are warned")
+    for command in ("kv", "get", "config/mode"), ("kv", "ls", "config"), ("stream", "export", "config"):
+        assert [row["stale"] for row in await cli(leaf, *command)] == [True]
+    assert [curl(leaf, f"/kv/config/{key}").headers["Sinew-Stale"] for key in ("mode", "other")] == ["true", "true"]
     [state] = await states(js, "KV_config")
     assert state["active"] > 1 and state["error"]

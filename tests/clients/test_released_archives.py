@@ -259,7 +259,7 @@ def test_an_access_list_stays_confirmed_or_unconfirmed(nodes, has):
 
     # No other node runs that could confirm this member's list.
     member = start_member(nodes, 0)
-    run(member, "sub lamp.hall --last --count=1")
+    run(member, "sub lamp.hall --last --count=1 --stale")
 
     newcomer.start()
     wait_until(lambda: newcomer.sinew("sub", "a", "--for=1ms", f"--identity={nodes.home}/app.id", check=False).returncode == 0, "the list is confirmed")

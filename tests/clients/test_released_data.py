@@ -40,7 +40,7 @@ def check_store(node):
 def test_a_node_has_its_store_its_retained_value_and_its_session(nodes, mqtt):
     node = nodes.node(listen=(FIRST, "mqtt"))
     check_store(node)
-    assert run(node, "sub lamp --last --count=1 --quiet").stdout.strip() == b"on"
+    assert run(node, "sub lamp --last --count=1 --stale --quiet").stdout.strip() == b"on"
 
     # Its queue holds only three messages. The replay must leave out "own", which the log marks as this session's.
     bridge = mqtt(node, V5, "bridge", clean=False, login=("site", (nodes.home / "password").read_text()))

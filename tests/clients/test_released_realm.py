@@ -33,7 +33,7 @@ def run(nodes, line, **options):
 def check_data(nodes):
     assert run(nodes, "kv get config/mode --identity=app.id").stdout.strip() == b"auto"
     assert run(nodes, "sub cmd.> --from=first --no-follow --quiet --identity=app.id").stdout.decode().split() == list("0123456789")
-    assert run(nodes, "sub lamp --last --count=1 --quiet --identity=app.id").stdout.strip() == b"on"
+    assert run(nodes, "sub lamp --last --count=1 --stale --quiet --identity=app.id").stdout.strip() == b"on"
 
 
 def test_a_node_has_its_data_and_its_revocation(nodes):

@@ -36,7 +36,7 @@ async def over_nats(js, subject, start):
 
 
 async def assert_all_read(node, js, topic, start, expected):
-    assert shown(await cli(node, "sub", topic, "--no-follow", "--from", start)) == expected
+    assert shown(await cli(node, "sub", topic, "--no-follow", "--stale", "--from", start)) == expected
     assert over_http(node, f"/sub/{topic}?follow=false", start) == expected
     assert await over_nats(js, topic, start) == expected
 

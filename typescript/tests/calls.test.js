@@ -309,6 +309,7 @@ test('a service is listed, found and watched until it is withdrawn', async (t) =
 
   assert.equal((await lookup(seeker, 'db.main'))[0].metadata.port, '5432');
   assert.ok((await services(seeker)).some(({ name }) => name === 'db.main'));
+  assert.equal((await services(seeker)).missing, 0);
   assert.equal((await find(seeker, 'invoices'))[0].name, 'db.main');
   assert.deepEqual(await take(watch, 1), [{ type: 'change', name: 'db.main', instances: 1 }]);
 

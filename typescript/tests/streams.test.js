@@ -95,6 +95,9 @@ test('a resumed reader is told what retention has removed', async (t) => {
 
   const events = await all(read(client, 'short.>', { from: '1', follow: false }).events());
   assert.deepEqual([texts(events), events[0].missed], [['lagged', '4', '5', 'caught-up'], 3]);
+
+  const period = read(client, 'short.>', { from: new Date(Date.now() - 3_600_000), follow: false });
+  assert.deepEqual([texts(await all(period.events())), period.missed], [['lagged', '4', '5', 'caught-up'], 1]);
 });
 
 test('a position is the id of an HTTP event, and does not fit a new stream of the same name', async (t) => {

@@ -192,11 +192,11 @@ test('the grace does not run during a reload, and starts again after the new lis
 
 test('a node that is catching up neither deletes a value nor takes it back', async (t) => {
   const { view, show, pass, reconnect } = await scripted(t, ofValues);
-  const topics = ['absent', 'caught-up', 'deleted', 'expired', 'local', 'lost', 'old-deletion'];
+  const topics = ['absent', 'caught-up', 'deleted', 'late', 'local', 'old-deletion'];
   show(...topics.map((topic) => value(topic, 20)), COMPLETE);
 
   await reconnect();
-  show(value('caught-up', 10), value('lost', 10), value('old-deletion', 10), value('expired', 10, { ttlMs: 1000 }));
+  show(value('caught-up', 10), value('late', 10), value('old-deletion', 10));
   show(INCOMPLETE, deleted('old-deletion', 15));
   pass(1000);
   assert.deepEqual(contents(view), ['stale', ...topics.map((topic) => `${topic} at 20`)]);
@@ -205,7 +205,10 @@ test('a node that is catching up neither deletes a value nor takes it back', asy
   assert.deepEqual([view.get().has('deleted'), view.get().get('local').text], [false, 'at 0']);
 
   show(COMPLETE);
-  assert.deepEqual(contents(view), ['live', 'caught-up at 20', 'local at 0', 'lost at 10']);
+  assert.deepEqual(contents(view), ['stale', 'caught-up at 20', 'late at 20', 'local at 0']);
+
+  show(value('late', 20));
+  assert.deepEqual(contents(view), ['live', 'caught-up at 20', 'late at 20', 'local at 0']);
 });
 
 test('a value expires during a reload too, unless it was replaced', async (t) => {

@@ -240,7 +240,8 @@ pub use schema::{Description, Schema};
 pub use serve::FailureReference;
 pub use serve::{IntoResponse, ItemSender, Items, Request, Response, ServeBuilder, Serving};
 pub use services::{
-    Announcement, Found, FoundService, LookupReport, Service, ServiceEvent, ServiceWatch, Services, Settled,
+    Announcement, Found, FoundService, LookupReport, Service, ServiceEvent, ServiceWatch, Services, ServicesReport,
+    Settled,
 };
 pub use subscribe::SubscriptionBuilder;
 pub use subscription::{Event, RunEvent, Subscription};

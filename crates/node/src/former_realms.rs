@@ -21,8 +21,9 @@ const FORMAT: u32 = 1;
 const ASIDE: &str = "former-realms";
 
 /// The files of a data directory that belong to a realm. The store has [its own place](crate::former_store).
-const FILES: [&str; 9] = [
+const FILES: [&str; 10] = [
     "retained",
+    "retained.history",
     "retained.recent-0",
     "retained.recent-1",
     "mqtt-sessions",
@@ -119,7 +120,7 @@ pub fn is_of_other_realm(data_dir: &Path, realm: &Realm) -> bool {
 }
 
 fn has_users_data(dir: &Path) -> bool {
-    FILES[..4].iter().any(|name| dir.join(name).exists())
+    FILES[..5].iter().any(|name| dir.join(name).exists())
 }
 
 fn set_aside(data_dir: &Path, former: &Owner) -> io::Result<()> {

@@ -253,8 +253,12 @@ Example:
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Svc {
-    /// List the services of the realm
-    Ls,
+    /// List the services of the realm; exit code 3 when a node is missing
+    Ls {
+        /// Accept a list that lacks the services of missing nodes
+        #[arg(long, env = "SINEW_SVC_LS_STALE", hide_env = true)]
+        stale: bool,
+    },
     /// Show who provides a service, and its schema; exit code 4 when nobody does
     Get {
         /// Name of the service
@@ -284,6 +288,9 @@ pub(crate) enum Svc {
         /// Show only this procedure, even if nobody provides or calls it
         #[arg(value_parser = parse_topic)]
         name: Option<String>,
+        /// Accept sums that lack missing nodes, instead of exit code 3
+        #[arg(long, env = "SINEW_SVC_LOAD_STALE", hide_env = true)]
+        stale: bool,
         #[command(flatten)]
         admin: AdminFlags,
     },

@@ -363,7 +363,8 @@ mod tests {
                     ("serve", "weight") => "serve-weight",
                     ("serve", "cache-shared") => "serve-cache-shared",
                     // The tests in `variables` check these, whose names have the whole path of the command.
-                    ("sub" | "ls" | "info" | "export" | "history", "stale") | ("call" | "req", "for-version") => {
+                    ("sub" | "ls" | "load" | "info" | "export" | "history", "stale")
+                    | ("call" | "req", "for-version") => {
                         continue;
                     }
                     _ => long,

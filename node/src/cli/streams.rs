@@ -491,8 +491,9 @@ pub(crate) struct Replay {
     /// Stop before this time or age, or after this sequence number; implies --no-follow
     #[arg(long, value_name = "END", value_parser = parse_until, requires = "from", conflicts_with = "consumer")]
     pub(crate) until: Option<Until>,
-    /// With --no-follow or --until, accept data that may be out of date; works without a majority of the replicas
-    #[arg(long, env = "SINEW_SUB_STALE", hide_env = true, requires = "from", conflicts_with = "consumer")]
+    /// With --last, --no-follow or --until, accept data that may be out of date or incomplete, instead of exit code 3;
+    /// works without a majority of the replicas
+    #[arg(long, env = "SINEW_SUB_STALE", hide_env = true, conflicts_with = "consumer")]
     pub(crate) stale: bool,
     /// Continue where this consumer stopped, and share the messages with its other workers. A new one starts at --from,
     /// or else at the first message

@@ -15,14 +15,16 @@ use super::instances::{Selection, get, set_weight};
 use super::signals::Signals;
 use super::table::Listing;
 use crate::cli::{AdminFlags, Common, Svc};
-use crate::exit::Code;
+use crate::exit::{Code, partial};
 use crate::human::cell;
 use crate::output::Output;
 
 pub(crate) async fn run(command: Svc, common: Common, output: Output) -> anyhow::Result<Code> {
     let common = &common;
     match command {
-        Svc::Ls => with_client(common, Reconnect::never(), async |client| list(client, common, output).await).await,
+        Svc::Ls { stale } => {
+            with_client(common, Reconnect::never(), async |client| list(client, stale, common, output).await).await
+        }
         Svc::Get { name } => {
             with_client(common, Reconnect::never(), async |client| get(client, &name, common, output).await).await
         }
@@ -36,7 +38,7 @@ pub(crate) async fn run(command: Svc, common: Common, output: Output) -> anyhow:
             let work = async |client: &Client| super::openapi::run(client, common, output).await;
             with_client(common, Reconnect::never(), work).await
         }
-        Svc::Load { name, admin } => load(name, admin, common, output).await,
+        Svc::Load { name, stale, admin } => load(name, stale, admin, common, output).await,
         Svc::Announce { name, ttl, about, metadata } => {
             let services = name.into_iter().map(|name| {
                 let service = about.iter().fold(Service::new(name).ttl(ttl), Service::about);
@@ -62,7 +64,13 @@ async fn with_client(
     close_on_error(std::slice::from_ref(&client), work).await
 }
 
-async fn load(name: Option<String>, admin: AdminFlags, common: &Common, output: Output) -> anyhow::Result<Code> {
+async fn load(
+    name: Option<String>,
+    stale: bool,
+    admin: AdminFlags,
+    common: &Common,
+    output: Output,
+) -> anyhow::Result<Code> {
     let admin = Admin::find(admin, common).await?;
     let Loads::<Option<u64>> { procedures, missing } = admin::view(&admin, "/api/v1/load", common.timeout()).await?;
     let procedures = procedures.context("the node does not report the load of its procedures")?;
@@ -86,17 +94,37 @@ async fn load(name: Option<String>, admin: AdminFlags, common: &Common, output: 
         output.say(format_args!("no node reports a provider of {name}, or a call to it"));
     }
     if let Some(missing) = missing.filter(|missing| !missing.is_empty()) {
-        output.say_always(format_args!("not counted, because they are silent: {}", missing.join(", ")));
+        return incomplete(format!("not counted, because they are silent: {}", missing.join(", ")), stale, output);
     }
     Ok(Code::Ok)
 }
 
-async fn list(client: &Client, common: &Common, output: Output) -> anyhow::Result<Code> {
-    let rows = within(common.timeout(), "services", client.services().all()).await?;
-    let listing = Listing { head: ["INSTANCES", "NODES", "NAME"], nothing: "no service is announced" };
-    let json = |ServiceSummaryRow { name, instances, nodes }: &_| json!({ "name": name, "instances": instances, "nodes": nodes });
-    listing.print(output, rows, json, |row| [row.instances.to_string(), row.nodes.to_string(), row.name.clone()])?;
+fn incomplete(reason: String, accepts_stale: bool, output: Output) -> anyhow::Result<Code> {
+    if !accepts_stale {
+        return Err(partial(reason));
+    }
+    output.say_always(reason);
     Ok(Code::Ok)
+}
+
+async fn list(client: &Client, stale: bool, common: &Common, output: Output) -> anyhow::Result<Code> {
+    let report = within(common.timeout(), "services", client.services_report()).await?;
+    let listing = Listing { head: ["INSTANCES", "NODES", "NAME"], nothing: "no service is announced" };
+    let json = |ServiceSummaryRow { name, instances, nodes }: &_| {
+        let mut row = json!({ "name": name, "instances": instances, "nodes": nodes });
+        if !report.complete {
+            row["stale"] = true.into();
+        }
+        row
+    };
+    let cells = |row: &ServiceSummaryRow| [row.instances.to_string(), row.nodes.to_string(), row.name.clone()];
+    listing.print(output, report.services, json, cells)?;
+
+    if report.complete {
+        return Ok(Code::Ok);
+    }
+    let nodes: Vec<_> = report.missing.iter().map(|node| node.short().to_string()).collect();
+    incomplete(format!("the list may lack the services of missing nodes: {}", nodes.join(", ")), stale, output)
 }
 
 /// Announces the services, then waits for a signal or the loss of a lease.

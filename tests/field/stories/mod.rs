@@ -1,5 +1,6 @@
 //! The tests: random stories, scripted stories, and tests of the simulator itself.
 
+mod away;
 mod backpressure;
 mod faults;
 mod fleet;

@@ -8,7 +8,7 @@ import { checkSize } from '../payload.js';
 import type { Timed } from '../topics/types.js';
 import { utf8 } from '../wire/bytes.js';
 import { type Control, type ControlOf, useAllMessages } from '../wire/control.js';
-import type { Found, Instance, LookupReport, Service, Settled } from './types.js';
+import type { Found, Instance, LookupReport, Service, Services, Settled } from './types.js';
 
 /** A node allows each client 64 lookups, and fewer requests to settle. */
 const MAX_OPEN = 64;
@@ -80,15 +80,27 @@ export class Discovery implements Part {
     return report;
   }
 
-  async services({ timeout = 5000, signal }: Timed): Promise<Service[]> {
+  async services({ timeout = 5000, signal }: Timed): Promise<Services> {
     const until = now() + checkTimeout('timeout', timeout);
     const all: Service[] = [];
+
+    // No service can have this name. Its lookup names the nodes whose services a listing may lack.
+    const anyService = (request: number): Control => ({ type: 'Lookup', request, name: '$services', deadlineMs: 0 });
+    const unlisted = async (): Promise<string[]> =>
+      toReport(await this.#ask<Lookup['type']>(anyService, until, signal)).missing.slice();
+
+    // A node may return or fail while the pages are read.
+    const before = await unlisted();
     for (;;) {
       const question = (request: number): Control => ({ type: 'ListServices', request, after: all.at(-1)?.name });
       const page = await this.#ask<'ServicePage'>(question, until, signal);
       all.push(...page.services);
-      if (!page.more || page.services.length === 0) return all;
+      if (!page.more || page.services.length === 0) break;
     }
+
+    // It is not enumerable, so that the result still equals a plain array.
+    const { size } = new Set([...before, ...(await unlisted())]);
+    return Object.defineProperty(all, 'missing', { value: size }) as Services;
   }
 
   async find(question: string, { wait = 4500, signal }: Abortable & { wait?: number | undefined }): Promise<Found> {

@@ -4,7 +4,7 @@ import type { Abortable, Lifetime } from '../core/feed.js';
 import type { Timed } from '../topics/types.js';
 import { Discovery } from './discovery.js';
 import { Announcement, Leases, SERVICE_OPTIONS } from './lease.js';
-import type { AnnounceOptions, Found, Instance, LookupReport, Service, Settled } from './types.js';
+import type { AnnounceOptions, Found, Instance, LookupReport, Services, Settled } from './types.js';
 import { ServiceWatch, Watches } from './watch.js';
 
 /** Announces a service that is reached by another protocol, or a name for views of presence. */
@@ -24,7 +24,7 @@ export function lookupReport(client: Client, name: string, options: Timed = {}):
 }
 
 /** Returns the services of the realm, sorted by name. */
-export function services(client: Client, options: Timed = {}): Promise<Service[]> {
+export function services(client: Client, options: Timed = {}): Promise<Services> {
   return connectionOf(client).use(Discovery).services(options);
 }
 

@@ -80,6 +80,12 @@ export interface Match {
   readonly metadata: Readonly<Record<string, string>>;
 }
 
+/** The services of the realm, sorted by name. */
+export type Services = Service[] & {
+  /** How many nodes are missing that may have further services or instances. */
+  readonly missing: number;
+};
+
 /** The matches of a search, the best first. */
 export type Found = Match[] & {
   /** The nodes that did not answer in time. */

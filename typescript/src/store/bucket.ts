@@ -3,7 +3,7 @@ import { type Client, connectionOf } from '../client.js';
 import type { Abortable, Lifetime } from '../core/feed.js';
 import { cancelled } from '../errors.js';
 import type { RequestOf } from '../wire/streams.js';
-import { checkKind, describe, ensure, ensureWritable } from './catalog.js';
+import { checkKind, describe, ensure, ensureWritable, isLagging } from './catalog.js';
 import { Managed } from './managed.js';
 import { Entry, slotsOf } from './message.js';
 import { type Draft, keyDraft, keyTopic, store } from './parts.js';
@@ -27,8 +27,11 @@ export class Bucket extends Managed {
     checkTopic(topic);
     await this.#ensure(signal);
 
-    const [slot] = slotsOf(await this.session.ask('Page', { type: 'Get', topic, stale }, this.session.within(signal)));
-    return slot && new Entry(slot);
+    const page = await this.session.ask('Page', { type: 'Get', topic, stale }, this.session.within(signal));
+    const [slot] = slotsOf(page);
+
+    // In the answer to a get, this field says whether the bucket is a copy.
+    return slot && new Entry(slot, !stale && page.ackWaitMs > 0 && (await isLagging(this.session, this.name, signal)));
   }
 
   /** Sets the key's value, and returns its new revision. */
@@ -122,7 +125,7 @@ export class Bucket extends Managed {
       prepare: this.#ensure,
       onChecked,
     } as const;
-    return new Reader(this.session, source, options, (slot) => new Entry(slot));
+    return new Reader(this.session, source, options, (slot, _, isStale) => new Entry(slot, isStale));
   }
 
   async #collect(pattern: string, currentOnly: boolean, { stale, signal }: LookOptions): Promise<Entry[]> {

@@ -84,6 +84,14 @@ export async function incarnationOf(
   return last ? `-${last[0] === 0n ? last[1] : id}` : '';
 }
 
+/** Whether a stream is a copy that is stalled or far behind its origin. The read itself reports any failure. */
+export function isLagging(session: Session, name: string, signal: AbortSignal | undefined): Promise<boolean> {
+  return session.ask('CopyHealth', { type: 'CopyHealth', name }, session.within(signal, LEADER_WAIT)).then(
+    ({ health }) => health?.isToHub === false && health.problem !== undefined,
+    () => false,
+  );
+}
+
 /** Returns the number of the last message up to `through` on each topic that matches, and how many pages that took. */
 export async function listTopics(
   session: Session,

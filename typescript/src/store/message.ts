@@ -75,6 +75,15 @@ export class StoredMessage extends Recorded {
 
 /** One revision of a key. */
 export class Entry extends Recorded {
+  /** Whether the key may have a newer value: the bucket is a copy that lags, or a listing or a watch has no leader. */
+  readonly isStale: boolean;
+
+  /** @internal */
+  constructor(slot: Slot, isStale = false) {
+    super(slot);
+    this.isStale = isStale;
+  }
+
   /** The key, without the name of its bucket. */
   get key(): string {
     return this.topic.slice(this.topic.indexOf('.', '$kv.'.length) + 1);

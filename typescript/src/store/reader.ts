@@ -7,7 +7,16 @@ import { invalid, SinewError } from '../errors.js';
 import type { Lagged, Resumed, Timed } from '../topics/types.js';
 import type { Info, RequestOf, ResponseOf } from '../wire/streams.js';
 import { isUnreachable } from './errors.js';
-import { checkKind, describe, incarnationOf, type Kind, listing, listTopics, type Query } from './catalog.js';
+import {
+  checkKind,
+  describe,
+  incarnationOf,
+  isLagging,
+  type Kind,
+  listing,
+  listTopics,
+  type Query,
+} from './catalog.js';
 import { type Slot, slotsOf } from './message.js';
 import { LEADER_WAIT, type Session } from './session.js';
 import type { CaughtUp, ReadOptions, Stale } from './types.js';
@@ -38,6 +47,7 @@ export interface Source {
 }
 
 type Fetch = RequestOf<'Fetch'>;
+type Make<T> = (slot: Slot, incarnation: string, isStale: boolean) => T;
 type Start = NonNullable<ReadOptions['from']>;
 
 /**
@@ -47,7 +57,7 @@ type Start = NonNullable<ReadOptions['from']>;
 export class Reader<T extends { readonly type: 'message' }> extends Feed<T> {
   readonly #session: Session;
   readonly #source: Source;
-  readonly #make: (slot: Slot, incarnation: string) => T;
+  readonly #make: Make<T>;
   readonly #follows: boolean;
   readonly #needsLeader: boolean;
   readonly #extension = { until: 0 };
@@ -58,11 +68,14 @@ export class Reader<T extends { readonly type: 'message' }> extends Feed<T> {
   #hasBegun = false;
   #failure: Error | undefined;
   #isStale = false;
+  #isLagging = false;
   #hasReportedStale = false;
+  #missed = 0;
+  #firstCheck: Promise<void> | undefined;
   #onEmpty = nothing;
 
   /** @internal */
-  constructor(session: Session, source: Source, options: ReadOptions, make: (slot: Slot, incarnation: string) => T) {
+  constructor(session: Session, source: Source, options: ReadOptions, make: Make<T>) {
     super();
     const from = checkStart(options.from ?? 'first');
     this.#session = session;
@@ -104,6 +117,16 @@ export class Reader<T extends { readonly type: 'message' }> extends Feed<T> {
     await this.#session.connection.changed.wait(hasBegun, { ...this.#session.within(signal, timeout), extension });
   }
 
+  /** Whether there may be messages that it does not get yet: no leader is reachable, or it reads a copy that lags. */
+  get isStale(): boolean {
+    return this.#isStale || this.#isLagging;
+  }
+
+  /** How many messages were removed before it could read them. A gap of unknown size counts as one. */
+  get missed(): number {
+    return this.#missed;
+  }
+
   /** The messages together with notices. A loop over the reader itself passes problems to `onWarning` instead. */
   events(): AsyncIterableIterator<T | Lagged | CaughtUp | Stale | Resumed, undefined> {
     return this.view(() => this.#takeEvent());
@@ -126,7 +149,8 @@ export class Reader<T extends { readonly type: 'message' }> extends Feed<T> {
           new SinewError('lagged', `${event.missed} messages of ${this.#name} were removed before they were read`),
         );
       } else if (event.type === 'stale' && connection.link) {
-        connection.warn(new SinewError('unavailable', `no leader is reachable, so ${this.#name} may be out of date`));
+        const cause = this.#isStale ? 'no leader is reachable' : 'a copy does not follow its origin';
+        connection.warn(new SinewError('unavailable', `${cause}, so ${this.#name} may be out of date`));
       }
     }
   }
@@ -138,14 +162,14 @@ export class Reader<T extends { readonly type: 'message' }> extends Feed<T> {
   }
 
   #takeEvent(): T | Lagged | CaughtUp | Stale | Resumed | undefined {
-    if (this.#hasReportedStale !== this.#isStale) {
-      this.#hasReportedStale = this.#isStale;
-      return { type: this.#isStale ? 'stale' : 'resumed' };
+    if (this.#hasReportedStale !== this.isStale) {
+      this.#hasReportedStale = this.isStale;
+      return { type: this.isStale ? 'stale' : 'resumed' };
     }
 
     const item = this.#queue.shift();
     if (this.isDrained) this.#onEmpty();
-    return item && 'run' in item ? this.#make(item, this.#incarnation) : item;
+    return item && 'run' in item ? this.#make(item, this.#incarnation, this.isStale) : item;
   }
 
   /** A reader that follows its stream waits through any outage. */
@@ -158,6 +182,7 @@ export class Reader<T extends { readonly type: 'message' }> extends Feed<T> {
     const session = this.#session;
     let fetch = await this.#open(from);
     const hasResumed = typeof from === 'number' || isPosition(from);
+    this.#firstCheck = this.#checkCopy();
     if (this.#follows) void this.#watchLeader(fetch).catch(nothing);
     if (from === 'last') await this.#readLastOfEach(fetch);
 
@@ -184,9 +209,11 @@ export class Reader<T extends { readonly type: 'message' }> extends Feed<T> {
     isLast: boolean,
     { currentOnly, liveAfter }: Fetch,
   ): Promise<void> {
+    if (!this.#hasBegun) await this.#firstCheck;
     if (!this.isDrained && this.isOpen) await new Promise<void>((resolve) => (this.#onEmpty = resolve));
     if (!this.isOpen) return;
 
+    this.#missed += missed;
     if (missed > 0) this.#queue.push({ type: 'lagged', missed });
     for (const slot of slotsOf(page)) {
       // Nobody misses a key that was deleted before the watch began.
@@ -237,7 +264,8 @@ export class Reader<T extends { readonly type: 'message' }> extends Feed<T> {
   }
 
   #firstSeq(from: Start, { firstSeq, lastSeq, isStale }: Info & { isStale: boolean }): number {
-    if (from === 'first' || from instanceof Date) return firstSeq;
+    if (from === 'first') return firstSeq;
+    if (from instanceof Date) return 1;
     if (from === 'new' || from === 'last') return lastSeq + 1;
 
     const seen = typeof from === 'number' ? from - 1 : parseInt(from);
@@ -278,8 +306,13 @@ export class Reader<T extends { readonly type: 'message' }> extends Feed<T> {
         },
         (error: unknown) => (session.isBacklogged ? this.#isStale : isUnreachable(error)),
       );
+      await this.#checkCopy();
       this.wake();
     }
+  }
+
+  async #checkCopy(): Promise<void> {
+    if (!this.#isStale) this.#isLagging = await isLagging(this.#session, this.#name, this.#stop.signal);
   }
 }
 

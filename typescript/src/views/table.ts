@@ -53,6 +53,13 @@ export abstract class Table<T, R extends Row<T> = Row<T>> {
     return first(this.#expiring)?.key ?? Infinity;
   }
 
+  /** What the node has last said of its list. */
+  isNodeComplete = false;
+
+  get isComplete(): boolean {
+    return this.isNodeComplete;
+  }
+
   /** The limit that the table has exceeded, if any. */
   get excess(): string | undefined {
     if (this.rows.size > MAX_ENTRIES) return `${MAX_ENTRIES} entries`;
@@ -64,6 +71,7 @@ export abstract class Table<T, R extends Row<T> = Row<T>> {
 
   /** The node sends no more events. Its next events will be a new list, which has to confirm each entry. */
   interrupt(): void {
+    this.isNodeComplete = false;
     for (const row of this.rows.values()) row.isConfirmed = false;
   }
 

@@ -26,9 +26,13 @@ interface Arriving {
 
 /** @internal The entries of a view of retained values. */
 export class Values extends Table<Message, ValueRow> {
-  /** What a node that is catching up holds instead of a newer entry. It counts only if the node stays with it. */
-  readonly #older = new Map<string, ValueRow>();
+  /** The topics of which the node has sent an older value than an earlier node. */
+  readonly #older = new Set<string>();
   #arriving: Arriving | undefined;
+
+  override get isComplete(): boolean {
+    return this.isNodeComplete && this.#older.size === 0;
+  }
 
   apply(event: ViewEvent): void {
     if (event.type === 'Part' && this.#arriving) this.#collect(this.#arriving, event.bytes);
@@ -41,7 +45,7 @@ export class Values extends Table<Message, ValueRow> {
   override interrupt(): void {
     super.interrupt();
     this.#dropArriving();
-    for (const topic of this.#older.keys()) this.#dropOlder(topic);
+    this.#older.clear();
   }
 
   override clear(): void {
@@ -68,30 +72,23 @@ export class Values extends Table<Message, ValueRow> {
   }
 
   #received(topic: string, row: ValueRow): void {
-    this.#dropOlder(topic);
-
     if (this.#isBehind(topic, row.time)) {
-      this.#older.set(topic, row);
-      this.bytes += row.bytes;
+      this.#older.add(topic);
     } else {
+      this.#older.delete(topic);
       this.set(topic, row);
     }
   }
 
   #deleted(topic: string, time: bigint): void {
-    this.#dropOlder(topic);
-    if (!this.#isBehind(topic, time)) this.set(topic, undefined);
+    this.#older.delete(topic);
+    if (this.isNodeComplete || !this.#isBehind(topic, time)) this.set(topic, undefined);
   }
 
   /** Only now does the absence of a value mean that the value is deleted. */
   #completed(): void {
-    for (const [topic, row] of this.#older) {
-      this.#dropOlder(topic);
-      if (row.until > now()) this.set(topic, row);
-    }
-
     for (const [topic, row] of this.rows) {
-      if (!row.isConfirmed) this.set(topic, undefined);
+      if (!row.isConfirmed && !this.#older.has(topic)) this.set(topic, undefined);
     }
   }
 
@@ -99,11 +96,6 @@ export class Values extends Table<Message, ValueRow> {
   #isBehind(topic: string, time: bigint): boolean {
     const row = this.rows.get(topic);
     return row?.isConfirmed === false && time !== 0n && time < row.time;
-  }
-
-  #dropOlder(topic: string): void {
-    this.bytes -= this.#older.get(topic)?.bytes ?? 0;
-    this.#older.delete(topic);
   }
 
   #dropArriving(): void {

@@ -132,14 +132,16 @@ export class LiveView<T> extends Resource implements Observable<LiveSnapshot<T>>
   received(events: readonly ViewEvent[]): void {
     this.#wasAccepted = true;
 
-    let { state } = this.get();
     for (const event of events) {
       this.#table.apply(event);
       if (event.type !== 'State') continue;
 
       this.#isListed = true;
-      state = event.isComplete ? 'live' : 'stale';
+      this.#table.isNodeComplete = event.isComplete;
     }
+
+    let { state } = this.get();
+    if (this.#isListed) state = this.#table.isComplete ? 'live' : 'stale';
 
     const { excess } = this.#table;
     if (excess) this.#fail(new SinewError('overloaded', `the view has more than ${excess}`));

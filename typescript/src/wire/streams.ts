@@ -94,6 +94,7 @@ export const request = choice({
   Topics: [9, { ...scope, after: optional(place), through: u64, counted: bool }],
   Copies: [13, listing],
   Jobs: [15, { consumer, state: optional(jobState), from: seq64, max: u32 }],
+  CopyHealth: [18, { name: text }],
   Latest: [25, { ...scope, through: u64, max: u32, stale: bool }],
   Keys: [26, { ...scope, after: optional(place) }],
 });
@@ -167,6 +168,10 @@ export const response = choice({
   Replicas: [8, { nodes: texts }],
   Topics: [9, { topics: list(struct({ topic: text, messages: u64, lastSeq: seq64 })), after: optional(place) }],
   Copies: [15, { copies: list(copyInfo), after: optional(text) }],
+  CopyHealth: [
+    21,
+    { health: optional(struct({ isToHub: bool, backlog: u64, problem: optional(text), makesRoom: bool })) },
+  ],
   Jobs: [18, { order, jobs: list(job), next: optional(u64) }],
   Renewed: [24, { leftMs: u64, lost: list(seq64) }],
   Committed: [25, { seqs: list(seq64), session: id64, voters: u8 }],

@@ -26,6 +26,9 @@ pub const MISSED: &str = "Sinew-Missed";
 /// The header that reports a gap of unknown size. Its value is `unknown`.
 pub const GAP: &str = "Sinew-Gap";
 
+/// The header of a retained value that may be out of date. Its value is `true`.
+pub const STALE: &str = "Sinew-Stale";
+
 /// The count of a gap of unknown size. A saturating sum with other counts stays unknown.
 pub const UNCOUNTED: u64 = u64::MAX;
 /// The header that holds the status line of a NATS message, such as `503`.

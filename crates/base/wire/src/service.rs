@@ -91,6 +91,10 @@ pub struct LookupReport {
 }
 
 impl LookupReport {
+    /// No service can have this name. Its lookup names the nodes whose services a listing may lack. A node before
+    /// release 0.3.0 refuses it.
+    pub const ANY_SERVICE: &str = "$services";
+
     /// The most nodes that a report names.
     pub const MAX_MISSING: usize = 32;
 

@@ -12,11 +12,15 @@
 //! 9 TakenOver
 //! 10 List     number u64 | with_recent u8 | place | 256 sums u64
 //! 11 Stamps   number u64 | has_next u8 | [place] | list_len u32 | list
+//! 12 Compared number u64
+//! 13 Shared   before u64 | confirmed u64
+//! 14 Forgotten time u64 | node [32] | topic_len u16 | topic
 //!
 //! place       walk u32 | topic_len u16 | topic
 //! ```
 //!
-//! Earlier releases have used the kinds 4 and 5, so don't give them a new meaning.
+//! Earlier releases have used the kinds 4 and 5, so don't give them a new meaning. The kinds from 12 on go only to a node
+//! with [`crate::Features::RELEASE_0_3_0`].
 
 use bytes::{BufMut, BytesMut};
 
@@ -105,6 +109,21 @@ pub enum Note<'a> {
         /// A list of [stamps](crate::stamps), not validated.
         list: &'a [u8],
     },
+    /// The sender has every value of the comparison that has ended with this [`Note::List`], or a newer one.
+    Compared(u64),
+    /// Directly precedes a [`Note::Stamps`], and says which of its values the receiver has had.
+    Shared(Shared),
+    /// The sender has deleted this version of a topic's value, and has forgotten the deletion.
+    Forgotten(Stamp, &'a str),
+}
+
+/// Which of a node's values another node is known to have had. Times are microseconds since 1970.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Shared {
+    /// All values whose stamps are earlier than this.
+    pub before: u64,
+    /// When the other node has confirmed that.
+    pub confirmed: u64,
 }
 
 impl<'a> Note<'a> {
@@ -117,8 +136,7 @@ impl<'a> Note<'a> {
             }
             Self::Offer(cause, stamp, topic) => {
                 out.put_slice(&[1, cause as u8]);
-                out.put_u64_le(stamp.time);
-                out.put_slice(stamp.node.public_key());
+                put_stamp(stamp, out);
                 put_topic(topic, out);
             }
             Self::Want(cause, topic) => {
@@ -156,6 +174,20 @@ impl<'a> Note<'a> {
                 out.put_u32_le(list.len() as u32);
                 out.put_slice(list);
             }
+            Self::Compared(number) => {
+                out.put_u8(12);
+                out.put_u64_le(number);
+            }
+            Self::Shared(Shared { before, confirmed }) => {
+                out.put_u8(13);
+                out.put_u64_le(before);
+                out.put_u64_le(confirmed);
+            }
+            Self::Forgotten(stamp, topic) => {
+                out.put_u8(14);
+                put_stamp(stamp, out);
+                put_topic(topic, out);
+            }
         }
     }
 
@@ -168,11 +200,7 @@ impl<'a> Note<'a> {
                 *bytes = cursor.rest();
                 return Ok(Self::Value(cause, Record::decode(bytes)?));
             }
-            1 => {
-                let cause = cause(&mut cursor)?;
-                let stamp = Stamp { time: cursor.u64()?, node: PeerId::from_public_key(cursor.array()?) };
-                Self::Offer(cause, stamp, topic(&mut cursor)?)
-            }
+            1 => Self::Offer(cause(&mut cursor)?, stamp(&mut cursor)?, topic(&mut cursor)?),
             2 => Self::Want(cause(&mut cursor)?, topic(&mut cursor)?),
             3 => Self::Compare { with_recent: cursor.u8()? != 0, sum: cursor.u64()? },
             6 => Self::Flush(cursor.u64()?),
@@ -192,12 +220,24 @@ impl<'a> Note<'a> {
                 }
                 Self::Stamps { number, next, list: cursor.bytes(len, "list of stamps")? }
             }
+            12 => Self::Compared(cursor.u64()?),
+            13 => Self::Shared(Shared { before: cursor.u64()?, confirmed: cursor.u64()? }),
+            14 => Self::Forgotten(stamp(&mut cursor)?, topic(&mut cursor)?),
             _ => return Err(DecodeError::invalid("kind of a note", "is unknown")),
         };
 
         *bytes = cursor.rest();
         Ok(note)
     }
+}
+
+fn put_stamp(stamp: Stamp, out: &mut BytesMut) {
+    out.put_u64_le(stamp.time);
+    out.put_slice(stamp.node.public_key());
+}
+
+fn stamp(cursor: &mut Cursor<'_>) -> Result<Stamp, DecodeError> {
+    Ok(Stamp { time: cursor.u64()?, node: PeerId::from_public_key(cursor.array()?) })
 }
 
 fn put_topic(topic: &str, out: &mut BytesMut) {

@@ -4,14 +4,15 @@ use std::task::{Context, Poll};
 
 use futures::Stream;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
-use sinew_wire::{Control, ServiceSummaryRow};
+use sinew_wire::{Control, LookupReport, PeerId, ServiceSummaryRow};
 
 use crate::client::Client;
 use crate::error::services::ListError;
 use crate::state::Shared;
 
 impl Client {
-    /// Lists the services of the realm that the node knows, sorted by name.
+    /// Lists the services of the realm that the node knows, sorted by name. [`Client::services_report`] also says
+    /// whether these are all.
     ///
     /// ```no_run
     /// # async fn example(client: sinew_client::Client) -> Result<(), sinew_client::ListError> {
@@ -25,6 +26,46 @@ impl Client {
     pub fn services(&self) -> Services {
         Services { rows: pages(Arc::clone(self.shared())).boxed(), _client: self.clone() }
     }
+
+    /// Lists the services, and names the nodes whose services may be missing. It waits up to 2 s for the services of a
+    /// node that has just joined. Cancel safe.
+    ///
+    /// # Errors
+    /// [`ListError::Closed`].
+    pub async fn services_report(&self) -> Result<ServicesReport, ListError> {
+        // A node may return or fail while the pages are read.
+        let mut missing = self.unlisted_nodes().await?;
+        let services = self.services().all().await?;
+        missing.extend(self.unlisted_nodes().await?);
+
+        missing.sort_unstable();
+        missing.dedup();
+        Ok(ServicesReport { services, complete: missing.is_empty(), missing })
+    }
+
+    async fn unlisted_nodes(&self) -> Result<Vec<PeerId>, ListError> {
+        let ask = |request| Control::Lookup { request, name: LookupReport::ANY_SERVICE.to_owned(), deadline_ms: 0 };
+        let read = |reply| match reply {
+            Control::LookupReported { report, .. } => Some(report.missing),
+            _ => None,
+        };
+
+        let shared = self.shared();
+        let missing = shared.query(&shared.lookup_permits, ask, read).await;
+        missing.ok_or_else(|| shared.end_error(ListError::Closed, |_| ListError::Denied))
+    }
+}
+
+/// The result of [`Client::services_report`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ServicesReport {
+    /// Sorted by name.
+    pub services: Vec<ServiceSummaryRow>,
+    /// Nodes that may have further services or instances, as in [`LookupReport::missing`](crate::LookupReport::missing).
+    pub missing: Vec<PeerId>,
+    /// Whether no node is missing.
+    pub complete: bool,
 }
 
 /// A [`Stream`] of the realm's services, sorted by name.

@@ -13,7 +13,7 @@ pub(crate) mod watch_queue;
 
 pub use announcement::{Announcement, Service};
 pub use find::{Found, FoundService};
-pub use listing::Services;
+pub use listing::{Services, ServicesReport};
 pub use lookup::LookupReport;
 pub use settle::Settled;
 pub use watch::{ServiceEvent, ServiceWatch};

@@ -70,14 +70,18 @@ pub struct Entry {
     pub time: SystemTime,
     /// The key was deleted or has expired. Occurs only in watches and histories.
     pub deleted: bool,
+    /// The key may have a newer value: the bucket is a copy that lags, or a listing or a watch has no leader.
+    /// [`Bucket::get_stale`] does not find that out.
+    pub is_stale: bool,
     /// The mark of the value.
     #[doc(hidden)]
     pub mark: Option<Mark>,
 }
 
 impl Entry {
-    fn of(message: &StoredMessage) -> Self {
+    fn of(message: &StoredMessage, is_stale: bool) -> Self {
         Self {
+            is_stale,
             key: key_of(message.topic()),
             value: message.payload().clone(),
             revision: message.seq(),
@@ -111,6 +115,9 @@ impl Bucket {
     }
 
     /// The key's value. The result reflects every write that was acknowledged before this call, on any node.
+    ///
+    /// On a copy that lags, the entry [is stale](Entry::is_stale). With or without a value, that counts in
+    /// [`Client::stale_reads`].
     ///
     /// # Errors
     /// The key is invalid, the bucket does not exist, the client may not read the key, or no leader answers in time.
@@ -256,7 +263,10 @@ impl Bucket {
 
     async fn read_key(&self, key: &str, stale: bool) -> Result<Option<Entry>, StreamError> {
         let answer = self.client.shared().ask(&Request::Get { topic: self.topic(key)?, stale }).await?;
-        Ok(Unread::decode(answer)?.0.pop().as_ref().map(Entry::of))
+        let (mut value, page) = Unread::decode(answer)?;
+
+        let is_stale = !stale && page.is_of_copy() && check_copy(self.client.shared(), &self.name).await;
+        Ok(value.pop().map(|value| Entry::of(&value, is_stale)))
     }
 
     fn topic(&self, key: &str) -> Result<String, Rejection> {
@@ -395,7 +405,7 @@ impl Watch {
     /// The bucket was removed, the client has lost its permission, or the client is closed.
     pub async fn next(&mut self) -> Result<WatchEvent, StreamError> {
         Ok(match self.0.next().await? {
-            ReadEvent::Message(message) => WatchEvent::Entry(Entry::of(&message)),
+            ReadEvent::Message(message) => WatchEvent::Entry(Entry::of(&message, self.0.is_stale())),
             ReadEvent::Lagged(missed) => WatchEvent::Lagged(missed),
             ReadEvent::CaughtUp => WatchEvent::CaughtUp,
             ReadEvent::Stale => WatchEvent::Stale,

@@ -47,12 +47,13 @@ pub enum ReadEvent {
     Message(StoredMessage),
     /// This many messages of the stream were removed before they were read. Some may not have matched the filter.
     /// After a start at a number it comes ahead of the page that has the gaps, and a gap of unknown size counts as one.
+    /// After a start at a time it comes first, if a limit has dropped a part of that period.
     Lagged(u64),
     /// The reader has reached the end of the stream for the first time.
     CaughtUp,
     /// No leader has been reachable for 2 s, so the stream may have messages that the reader does not get yet. This is
     /// checked at the start, and then every 5 s. The later checks also find a copy that is stalled or far behind. At the
-    /// start, such a copy counts in [`Client::stale_reads`].
+    /// start, only [`Reader::is_stale`] shows such a copy.
     Stale,
     /// The stream is up to date again, after [`ReadEvent::Stale`]. No message is skipped.
     Resumed,
@@ -89,6 +90,8 @@ pub struct Reader {
     missed: u64,
     unread: Unread,
     phase: Phase,
+    /// Whether the stream was a copy that lags when the reader was opened.
+    began_lagging: bool,
     is_stale: bool,
     /// The value of `is_stale` that the application has last seen.
     reported_stale: bool,
@@ -126,7 +129,7 @@ pub(super) fn first_fetch(info: StreamInfo, filter: Vec<String>, start: Start) -
     let (from, since_ms) = match start {
         Start::First => (info.first_seq, 0),
         Start::Seq(seq) => (seq, 0),
-        Start::TimeMs(time) => (info.first_seq, time),
+        Start::TimeMs(time) => (1, time),
         _ => (info.last_seq.saturating_add(1), 0),
     };
     let filtered = !filter.is_empty();
@@ -169,13 +172,10 @@ impl Reader {
     ) -> Result<Self, StreamError> {
         let request = next_request(&selected, &fetch);
         // This gives no event yet: a program that reads an offline leaf may stop at the first one that is no message.
-        let check = async {
-            if !is_stale {
-                check_copy(client.shared(), &fetch.stream).await;
-            }
-        };
-        let ((), first) = futures::future::join(check, client.shared().ask(&request)).await;
+        let check = async { !is_stale && check_copy(client.shared(), &fetch.stream).await };
+        let (began_lagging, first) = futures::future::join(check, client.shared().ask(&request)).await;
         let mut reader = Self {
+            began_lagging,
             is_stale,
             reported_stale: false,
             stale_changed: next_change(client.shared(), &fetch.stream, is_stale),
@@ -244,6 +244,12 @@ impl Reader {
                 Ok(())
             }
         }
+    }
+
+    /// Whether the stream may have messages that the reader does not get yet: no leader is reachable, or the stream is a
+    /// copy that lags.
+    pub fn is_stale(&self) -> bool {
+        self.is_stale || (self.began_lagging && self.phase != Phase::Live)
     }
 
     /// The stream's last sequence number when the reader was opened.

@@ -45,13 +45,14 @@ pub(super) fn next_change(shared: &Arc<Shared>, stream: &str, is_stale: bool) ->
 }
 
 /// Asks once whether a stream is a copy that is out of date, and warns if so. The read itself reports any failure.
-pub(super) async fn check_copy(client: &Shared, stream: &str) {
+pub(super) async fn check_copy(client: &Shared, stream: &str) -> bool {
     let request = Request::CopyHealth(stream.to_owned());
     let Ok((Response::CopyHealth(Some(health)), _)) = client.ask_within(&request, LEADER_WAIT).await else {
-        return;
+        return false;
     };
-    let CopyHealth { is_to_hub: false, problem: Some(problem), .. } = health else { return };
+    let CopyHealth { is_to_hub: false, problem: Some(problem), .. } = health else { return false };
 
     client.state.lock().streams.stale_reads += 1;
     tracing::warn!(target: "sinew_client::stale", stream, problem, "a copy lags, so a result may be out of date");
+    true
 }

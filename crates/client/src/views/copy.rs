@@ -40,6 +40,7 @@ pub(crate) struct LocalCopy {
     versions: Versions,
     /// Whether the first list has ended, or cannot come.
     pub(crate) is_open: bool,
+    is_node_complete: bool,
     pub(crate) is_complete: bool,
     /// What the application was last told.
     was_complete: bool,
@@ -56,6 +57,7 @@ impl LocalCopy {
             next_version: None,
             versions: Versions::default(),
             is_open: false,
+            is_node_complete: false,
             is_complete: false,
             was_complete: false,
             ended: None,
@@ -76,6 +78,7 @@ impl LocalCopy {
         self.unconfirmed = self.entries.iter().map(|(key, _)| (key.clone(), None)).collect();
         self.arriving = None;
         self.next_version = None;
+        self.is_node_complete = false;
         self.is_complete = false;
     }
 
@@ -111,6 +114,7 @@ impl LocalCopy {
             ViewEvent::State { is_complete } => self.set_state(is_complete, now),
         }
 
+        self.is_complete = self.is_node_complete && self.unconfirmed.is_empty() && self.ended.is_none();
         if self.entries.len() > MAX_ENTRIES || self.entries.bytes() > MAX_BYTES {
             self.end(WatchError::TooLarge);
         }
@@ -154,7 +158,8 @@ impl LocalCopy {
 
     fn set_value(&mut self, key: &Key, time: u64, value: Option<Expiring>) {
         let is_older = matches!(self.entries.get(key), Some(Entry::Value(_, known)) if time != 0 && time < *known);
-        if let Some(kept) = self.unconfirmed.get_mut(key).filter(|_| is_older) {
+        let may_be_behind = is_older && (value.is_some() || !self.is_node_complete);
+        if let Some(kept) = self.unconfirmed.get_mut(key).filter(|_| may_be_behind) {
             *kept = value;
             return;
         }
@@ -171,13 +176,14 @@ impl LocalCopy {
                 self.entries.remove_at(&key, Some(now + GRACE));
             }
         } else if is_complete {
-            for (key, kept) in self.unconfirmed.drain() {
-                let (entry, until) = kept.unzip();
-                self.entries.set(&key, entry, until.flatten());
+            // A value never goes back. The view stays incomplete until the node has the newer one.
+            for (key, _) in self.unconfirmed.extract_if(|_, older| older.is_none()) {
+                self.entries.set(&key, None, None);
             }
         }
 
-        self.is_complete = is_complete;
+        self.is_node_complete = is_complete;
+        self.is_complete = is_complete && self.unconfirmed.is_empty();
         self.open();
     }
 

@@ -21,6 +21,7 @@ use serde_json::{Value, json};
 use sinew_observe::api::{Load, Loads};
 use sinew_observe::{Readings, Route};
 use sinew_peers::Gateway;
+use sinew_services::find::Discovery;
 use sinew_wire::PeerId;
 use tokio::runtime::Handle;
 
@@ -41,6 +42,7 @@ const PATIENCE: Duration = Duration::from_secs(2);
 pub struct Survey {
     links: Arc<Links>,
     topics: Arc<Topics>,
+    discovery: Discovery,
 }
 
 /// The answers to one question.
@@ -58,7 +60,7 @@ impl Survey {
         let links = Arc::new(Links::new(Member { id: node, name }, gateway.services().mesh, Arc::clone(&answerer)));
         links.serve(gateway.draining());
         let topics = Arc::new(Topics::new(Arc::clone(&links), gateway.services().pubsub));
-        let survey = Self { links, topics };
+        let survey = Self { links, topics, discovery: gateway.services().discovery };
         let this = survey.clone();
         tokio::spawn(gateway.draining().run_until_cancelled_owned(async move {
             loop {
@@ -85,7 +87,18 @@ impl Survey {
     }
 
     async fn load(&self) -> Value {
-        let (sums, missing) = self.loads().await;
+        let unlisted = self.discovery.unlisted_nodes().await;
+        let (sums, mut missing) = self.loads().await;
+
+        // A node that has failed is not asked any more, but its providers may still be running.
+        let members = self.members();
+        for node in unlisted {
+            let member = members.iter().find(|member| member.id == node);
+            let name = member.map_or_else(|| node.short().to_string(), |member| member.name.clone());
+            if !missing.contains(&name) {
+                missing.push(name);
+            }
+        }
         json!(Loads { procedures: Some(sums), missing: Some(missing) })
     }
 

@@ -98,6 +98,7 @@ pub use node::congestion::Congestion;
 pub use node::stats::RemoteStats;
 pub use overlooked::Overlooked;
 pub use persistent::digest::Digest;
+pub use persistent::history::RetainedHistory;
 pub use persistent::records::{RetainedMark, RetainedStats};
 pub use persistent::spread::state::Replicas;
 pub use persistent::unwritten::UnwrittenValues;

@@ -179,6 +179,10 @@ impl Remote {
         Recipients { known: self.known.load(Ordering::Relaxed), ..Recipients::default() }
     }
 
+    pub(crate) fn is_current_release(&self) -> bool {
+        self.is_current_release.load(Ordering::Relaxed)
+    }
+
     pub(crate) fn is_away(&self) -> bool {
         self.away.load(Ordering::Relaxed)
     }

@@ -127,14 +127,21 @@ impl Shard {
         self.patterns.read().matching(topic)
     }
 
-    /// Atomically removes `former`, queues the retained values if requested, and adds the subscription.
-    pub(crate) fn insert(&self, subscription: &Arc<Subscription>, former: Option<&Subscription>, now: Instant) {
+    /// Atomically removes `former`, queues the retained values if requested, and adds the subscription. With
+    /// `is_stale`, the persistent values say that they may be out of date.
+    pub(crate) fn insert(
+        &self,
+        subscription: &Arc<Subscription>,
+        former: Option<&Subscription>,
+        is_stale: bool,
+        now: Instant,
+    ) {
         self.change(|patterns, state| {
             if let Some(former) = former {
                 patterns.remove(former);
             }
             if subscription.spec.last {
-                for values in [&state.persistent.values, &state.retained.values] {
+                for (values, is_stale) in [(&state.persistent.values, is_stale), (&state.retained.values, false)] {
                     if values.is_empty() {
                         continue;
                     }
@@ -142,7 +149,7 @@ impl Shard {
                     let is_visible = move |topic: &Topic| {
                         reader.may_receive(topic.as_str()) && inbox::may_read(&reader, topic, None)
                     };
-                    subscription.begin_with(Replay::new(values, subscription.pattern(), is_visible), now);
+                    subscription.begin_with(Replay::new(values, subscription.pattern(), is_stale, is_visible), now);
                 }
             }
             patterns.trie.insert(subscription.pattern(), subscription.key);

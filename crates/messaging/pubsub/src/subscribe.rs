@@ -171,8 +171,9 @@ impl PubSub {
             subscription.set_claimed(owner);
             hub.interest.add_claim(subscription.pattern(), owner);
         }
+        let is_stale = subscription.spec.last && hub.doubts_retained(now);
         for shard in self.0.shards_of(subscription.pattern()) {
-            shard.insert(&subscription, former.as_deref(), now);
+            shard.insert(&subscription, former.as_deref(), is_stale, now);
         }
         // Announce it only now: other nodes forward to it as soon as they know of it.
         hub.interest.add(&subscription);

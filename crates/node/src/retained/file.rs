@@ -12,6 +12,7 @@ use sinew_wire::retained::Record;
 use tracing::warn;
 
 use super::format;
+use super::history::HistoryFile;
 
 pub(super) const NAME: &str = "retained";
 
@@ -27,6 +28,7 @@ pub(super) struct RetainedFile {
     pub(super) was_damaged: bool,
     pub(super) path: PathBuf,
     pubsub: PubSub,
+    history: HistoryFile,
     /// The updates that the file includes.
     saved: RetainedMark,
     /// Where to append. `None` if the next save must write the whole file.
@@ -49,7 +51,8 @@ impl RetainedFile {
 
         let saved = pubsub.retained_mark();
         let checked = (Instant::now(), SystemTime::now());
-        let mut file = Self { path, saved, pubsub, end, checked, was_damaged: !damage.is_none() };
+        let history = HistoryFile::open(&path, damage.is_none() && path.exists(), &pubsub);
+        let mut file = Self { path, saved, pubsub, history, end, checked, was_damaged: !damage.is_none() };
         if !damage.is_none() {
             file.replace_damaged(damage);
         }
@@ -68,6 +71,7 @@ impl RetainedFile {
     }
 
     fn rewrite(&mut self) -> io::Result<()> {
+        self.history.save(&self.pubsub)?;
         let all = self.pubsub.retained_since(&RetainedMark::default());
         self.end = Some(atomic_file::replace(&self.path, |file| format::write_blocks(file, all))?);
         Ok(())
@@ -85,6 +89,7 @@ impl RetainedFile {
         self.checked = (now, date);
 
         let mark = self.pubsub.retained_mark();
+        self.history.save(&self.pubsub)?;
         if mark == self.saved {
             return Ok(0);
         }

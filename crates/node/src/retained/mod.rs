@@ -3,6 +3,7 @@
 mod backup;
 mod file;
 mod format;
+mod history;
 mod neighbours;
 mod recent;
 

@@ -31,6 +31,7 @@ impl Stream {
 
             let Some((run, messages)) = self.spare(for_count.max(for_size), common) else { return };
             self.trimmed = self.remove(&run, messages, common).last;
+            self.dropped_time = run.time;
         }
     }
 

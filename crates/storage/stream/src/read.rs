@@ -5,9 +5,10 @@ use std::ops::Bound;
 
 use sinew_topic::overlaps;
 use sinew_wire::stream::{
-    ConsumerInfo, Counts, Fetch, List, PAGE_BYTES, Page, Rejection, Request, Response, StreamInfo,
+    ConsumerInfo, CopyDirection, Counts, Fetch, List, PAGE_BYTES, Page, Rejection, Request, Response, StreamInfo,
 };
 
+use crate::calendar::Calendar;
 use crate::common::MAX_SCAN;
 use crate::consumer::Consumer;
 use crate::filter::Filter;
@@ -94,8 +95,10 @@ impl State {
 
     /// Selects the current value of a key, if it has one.
     pub fn get(&self, topic: &str) -> Result<Selection, Rejection> {
-        let value = self.storing(topic)?.current(topic, &*self.common.tables).map(|run| Piece::single(&run, run.last));
-        Ok(Selection::new(value.into_iter().collect(), Page::default()))
+        let stream = self.storing(topic)?;
+        let value = stream.current(topic, &*self.common.tables).map(|run| Piece::single(&run, run.last));
+        let is_copy = stream.fed.is_some() || stream.copy.is_some_and(|copy| copy.direction != CopyDirection::ToHub);
+        Ok(Selection::new(value.into_iter().collect(), Page::of_key(is_copy)))
     }
 
     /// Selects a reader's next page. It includes live messages that were just replaced or acknowledged.
@@ -116,6 +119,12 @@ impl State {
         let first_live = fetch.live_after.saturating_add(1);
         let since_ms = self.common.calendar.time_of_fetch(fetch.since_ms);
         if since_ms > 0 {
+            // The times of dropped messages are gone, so those before the first page count as one.
+            let is_reader = fetch.live_after < u64::MAX / 2 && fetch.since_ms & Calendar::STEADY == 0;
+            if is_reader && !fetch.current_only && page.next <= stream.trimmed && since_ms <= stream.dropped_time {
+                page.missed = if page.next == 1 { 1 } else { stream.trimmed + 1 - page.next };
+            }
+
             let since = stream.index.first_since(since_ms, page.next, tables);
             page.next = page.next.max(since.unwrap_or(stream.last_seq + 1).min(first_live));
         }

@@ -99,7 +99,23 @@ impl Stream {
             let Some(oldest) = self.index.oldest().cloned() else { return };
             let average = oldest.span.bytes().div_ceil(oldest.messages()).max(1);
             self.trimmed = self.remove(&oldest, messages.max(bytes / average), common).last;
+            self.dropped_time = oldest.time;
         }
+    }
+
+    /// Sets [`Stream::dropped_time`] after a snapshot was loaded.
+    pub(crate) fn estimate_dropped(&mut self, common: &Common) {
+        let config = &self.config;
+        let limits_size = config.keep_count.or(config.keep_bytes).is_some();
+        let drops_for_size = limits_size && (config.full == WhenFull::DropOldest || self.copy.is_some());
+        let age = |keep| millis(keep).saturating_sub(common.calendar.paused_since(0));
+        let latest = match config.keep {
+            _ if self.trimmed == 0 => 0,
+            _ if drops_for_size => common.now,
+            Some(keep) => common.now.saturating_sub(age(keep)),
+            None => 0,
+        };
+        self.dropped_time = self.index.oldest().map_or(latest, |oldest| oldest.time.min(latest));
     }
 
     /// Applies the limits of count and size to the stored messages.
@@ -172,7 +188,7 @@ impl Stream {
             && self.oldest_expiry(common).is_some_and(|due| due <= common.now)
             && let Some(oldest) = self.index.oldest().cloned()
         {
-            (self.trimmed, steps) = (oldest.last, steps - 1);
+            (self.trimmed, self.dropped_time, steps) = (oldest.last, oldest.time, steps - 1);
             self.expire_run(&oldest, common);
         }
         for listed @ (_, last) in self.expiries.take(common.now, steps, &*common.tables) {

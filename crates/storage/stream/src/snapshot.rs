@@ -172,7 +172,10 @@ impl State {
             [whole_snapshot::VERSION, records @ ..] | records @ [] => state.load_whole(records, pause)?,
             [version, ..] => return Err(FormatError::Version(*version)),
         }
-        state.streams.values_mut().for_each(|stream| stream.last_gap = stream.last_seq);
+        for stream in state.streams.values_mut() {
+            stream.last_gap = stream.last_seq;
+            stream.estimate_dropped(&state.common);
+        }
         state.finish_batch();
         Ok(state)
     }

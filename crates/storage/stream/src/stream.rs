@@ -66,6 +66,9 @@ pub(crate) struct Stream {
     pub(crate) last_seq: u64,
     /// The last message that was removed for the stream's age, count or size.
     pub(crate) trimmed: u64,
+    /// The time of the last message that a limit has removed, or 0. It affects only reads and is not in snapshots, so it
+    /// starts at [the latest possible time](Self::estimate_dropped).
+    pub(crate) dropped_time: u64,
     /// No later number lacks its message. In a bucket, only the newest value of a key counts. It affects only reads and
     /// is not in snapshots, so it starts at their last number.
     pub(crate) last_gap: u64,
@@ -103,6 +106,7 @@ impl Stream {
             login: None,
             last_seq: 0,
             trimmed: 0,
+            dropped_time: 0,
             last_gap: 0,
             former_dedups: Vec::new(),
             index: Index::new(id),
@@ -191,6 +195,7 @@ impl Stream {
             self.last_seq = 0;
             self.last_gap = 0;
             self.trimmed = 0;
+            self.dropped_time = 0;
             self.epochs = Epochs::default();
             self.consumers.edit_all(|consumer| consumer.progress.next = 1);
         }

@@ -6,7 +6,7 @@ use sinew_client::Client;
 use sinew_client::streams::{Bucket, Entry, Put, Rejection, StreamConfig, StreamError, StreamKind, WatchEvent};
 
 use super::manage;
-use super::session::{offer_stale, report_stale, with_client};
+use super::session::{fail_unless_leaf, offer_stale, report_stale, with_client};
 use crate::cli::{Common, KeyChange, KeyPath, KvCommand};
 use crate::commands::payload::{self, Payload};
 use crate::commands::signals::Signals;
@@ -42,7 +42,8 @@ pub(crate) async fn run(command: KvCommand, common: Common, output: Output) -> R
             } else {
                 bucket.entries(&keys.key).await.map_err(offer_stale)?
             };
-            table(&keys, entries, output)
+            table(&keys, entries, output)?;
+            ensure_current(client, &keys, stale).await
         }
         KvCommand::History { key, stale } => {
             let bucket = Bucket::existing(client, &key.bucket);
@@ -51,7 +52,8 @@ pub(crate) async fn run(command: KvCommand, common: Common, output: Output) -> R
             } else {
                 bucket.history(&key.key).await.map_err(offer_stale)?
             };
-            table(&key, entries, output)
+            table(&key, entries, output)?;
+            ensure_current(client, &key, stale).await
         }
         KvCommand::Create(new) => manage::create(client, StreamConfig::bucket(&new.name), &new.settings, output).await,
         KvCommand::Watch { keys, count } => {
@@ -84,12 +86,11 @@ async fn write(put: Put, change: &KeyChange, done: &str, output: Output) -> Resu
 async fn get(client: &Client, path: &KeyPath, stale: bool, raw: bool, output: Output) -> Result<()> {
     let bucket = Bucket::existing(client, &path.bucket);
     let entry = explained(if stale { bucket.get_stale(&path.key).await } else { bucket.get(&path.key).await }, path)?;
-    if !stale {
-        client.warn_of_stale_copy(&path.bucket).await;
-    }
+    let Some(entry) = entry else {
+        ensure_current(client, path, stale).await?;
+        return Err(failure(Code::NobodyThere, format!("{}/{} has no value", path.bucket, path.key)));
+    };
 
-    let entry =
-        entry.ok_or_else(|| failure(Code::NobodyThere, format!("{}/{} has no value", path.bucket, path.key)))?;
     let mut out = Stdout::new();
     if raw {
         out.put(&entry.value);
@@ -100,7 +101,13 @@ async fn get(client: &Client, path: &KeyPath, stale: bool, raw: bool, output: Ou
         out.put_untrusted(&entry.value);
         out.put(b"\n");
     }
-    Ok(out.write().await?)
+    out.write().await?;
+    ensure_current(client, path, stale).await
+}
+
+/// Call it after the read.
+async fn ensure_current(client: &Client, path: &KeyPath, accepts_stale: bool) -> Result<()> {
+    if accepts_stale || client.stale_reads() == 0 { Ok(()) } else { fail_unless_leaf(client, &path.bucket).await }
 }
 
 async fn watch(client: &Client, keys: &KeyPath, mut left: u64, output: Output) -> Result<()> {
@@ -154,6 +161,9 @@ fn entry_json(path: &KeyPath, entry: &Entry) -> Value {
         _ if entry.deleted => json["deleted"] = true.into(),
         Payload::Text(text) => json["value"] = text.into(),
         Payload::Bytes(base64) => json["value_b64"] = base64.into(),
+    }
+    if entry.is_stale {
+        json["stale"] = true.into();
     }
     json
 }

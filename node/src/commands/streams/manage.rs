@@ -12,7 +12,7 @@ use sinew_node::{format_duration, format_size};
 use sinew_replica::serve::is_full;
 use sinew_wire::stream::{CopyHealth, Retention, StreamRules};
 
-use super::session::{offer_stale, read, with_client};
+use super::session::{offer_stale, with_client};
 use super::{import, messages};
 use crate::cli::{Common, Full, StreamCommand, StreamSettings};
 use crate::commands::subscribe::stored::export;
@@ -39,9 +39,7 @@ pub(crate) async fn run(command: StreamCommand, common: Common, output: Output) 
         StreamCommand::Ls { stale } => list(client, None, stale, output).await,
         StreamCommand::Info { name, stale } => info(client, &name, stale, output).await,
         StreamCommand::Rm { name, consumer } => remove(client, &name, consumer.as_deref(), output).await,
-        StreamCommand::Export { name, from, stale } => {
-            export(read(&client.stream(name), from, stale).await?, output).await
-        }
+        StreamCommand::Export { name, from, stale } => export(client, name, from, stale, output).await,
         StreamCommand::Get(flags) => messages::get(client, &flags, output).await,
         StreamCommand::Topics(matching) => messages::topics(client, &matching, output).await,
         StreamCommand::Purge(flags) => messages::purge(client, &flags, output).await,

@@ -7,7 +7,7 @@ use sinew_client::{Client, Reconnect};
 
 use crate::cli::{Common, Redelivery};
 use crate::commands::connect::{close_on_error, connect, report_events};
-use crate::exit::Code;
+use crate::exit::{Code, partial};
 use crate::output::Output;
 
 /// A reader warns as it goes, which is not repeated at the end of its command.
@@ -73,6 +73,14 @@ pub(crate) fn configured(consumer: Consumer, flags: &Redelivery) -> Consumer {
 /// Opens a reader. Unless `accepts_stale`, it has all that was acknowledged before it is caught up.
 pub(crate) async fn read(stream: &Stream, start: Start, accepts_stale: bool) -> anyhow::Result<Reader> {
     if accepts_stale { Ok(stream.read(start).await?) } else { stream.read_current(start).await.map_err(offer_stale) }
+}
+
+/// Ends a command that has read from a copy that lags. A leaf is meant to work offline, so its copies are no failure.
+pub(crate) async fn fail_unless_leaf(client: &Client, stream: &str) -> anyhow::Result<()> {
+    if client.copy_info(stream).await?.is_some_and(|info| info.copy.is_some()) {
+        return Ok(());
+    }
+    Err(partial(format_args!("{stream} does not follow its origin, so the output may be out of date")))
 }
 
 /// For the error of a read that has needed a leader, and has the flag `--stale`.

@@ -6,7 +6,7 @@ pub(super) mod stored;
 
 use std::pin::pin;
 
-use futures::future::{OptionFuture, join};
+use futures::future::{OptionFuture, join, join_all};
 use futures::{Stream, stream};
 use sinew_client::{Client, SubscribeError, Subscription};
 use tokio::time::{sleep, timeout};
@@ -18,7 +18,7 @@ use super::connect::{
 };
 use super::signals::Signals;
 use crate::cli::{Common, Redelivery, Subscribe};
-use crate::exit::{Code, failure};
+use crate::exit::{Code, failure, partial};
 use crate::output::Output;
 use crate::stdout::stdout_closed;
 
@@ -63,10 +63,24 @@ async fn listen(
         return replay(client, subscribe, common, signals, output).await;
     }
     let mut printer = Printer::new(subscribe, output);
-    let subscriptions = tokio::select! {
-        begun = begin_all(client, subscribe, common, output) => begun?,
+    let beginning = async {
+        let is_stale = subscribe.last && are_values_stale(client, &subscribe.patterns, common).await?;
+        anyhow::Ok((begin_all(client, subscribe, common, output).await?, is_stale))
+    };
+    let (subscriptions, is_stale) = tokio::select! {
+        begun = beginning => begun?,
         () = signals.next() => return leave(client, End::Interrupted, printer).await,
     };
+    if is_stale {
+        output.say_always("stale: the node is cut off from its realm, or is catching up; check `sinew peers`");
+    }
+    let ensure_current = |end: Option<End>| match end {
+        None | Some(End::Over) if is_stale && !subscribe.replay.stale => {
+            Err(partial("the retained values may be out of date"))
+        }
+        _ => Ok(()),
+    };
+
     let mut events =
         stream::select_all(subscriptions.into_iter().map(|one| Box::pin(items(one, subscribe.queue.is_some()))));
     let mut stopped = pin!(stopped(subscribe, common, signals));
@@ -82,18 +96,33 @@ async fn listen(
         drop(events);
     }
     if let Some(end) = end {
-        return leave(client, end, printer).await;
+        let code = leave(client, end, printer).await?;
+        return ensure_current(Some(end)).map(|()| code);
     }
     // All messages have arrived. Close now, so that a slow reader of stdout does not hold up the node.
     let end = tokio::select! {
         (closed, written) = join(client.close(), printer.finish()) => {
             written?;
             closed?;
-            return Ok(Code::Ok);
+            return ensure_current(None).map(|()| Code::Ok);
         }
         end = &mut stopped => end,
     };
     leave(client, end, printer).await
+}
+
+/// Asks what a view of the retained values would say. The views have single topics, so that they load next to nothing.
+async fn are_values_stale(client: &Client, patterns: &[String], common: &Common) -> anyhow::Result<bool> {
+    let topic_in = |pattern: &String| {
+        let tokens = pattern.split('.').map(|token| if matches!(token, "*" | ">") { "_" } else { token });
+        tokens.collect::<Vec<_>>().join(".")
+    };
+    let topics: Vec<_> = patterns.iter().map(topic_in).collect();
+
+    // The subscription reports what is wrong with a pattern.
+    let views = join_all(topics.into_iter().map(|topic| client.retained(topic)).collect::<Vec<_>>());
+    let asking = async { Ok::<_, SubscribeError>(views.await.iter().flatten().any(|view| !view.is_complete())) };
+    within(common.timeout(), "subscribe", asking).await
 }
 
 async fn replay(
@@ -114,6 +143,9 @@ async fn replay(
         end = stopped(subscribe, common, signals) => Some(end),
     };
 
+    if end.is_none() {
+        stored.ensure_whole(client).await?;
+    }
     stored.close(&mut printer).await?;
     if let Some(end) = end {
         return leave(client, end, printer).await;

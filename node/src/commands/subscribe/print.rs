@@ -82,6 +82,8 @@ struct StoredFields<'a> {
     error: Option<&'a str>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     deleted: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    stale: bool,
 }
 
 fn serialize_time<S: Serializer>(time: &Rfc3339Timestamp, serializer: S) -> Result<S::Ok, S::Error> {
@@ -192,7 +194,7 @@ impl Printer {
         Ok(())
     }
 
-    pub(super) fn stored(&mut self, message: &StoredMessage, deliveries: Option<u32>) -> io::Result<()> {
+    pub(super) fn stored(&mut self, message: &StoredMessage, deliveries: Option<u32>, stale: bool) -> io::Result<()> {
         let time = humantime::format_rfc3339_millis(message.time());
         let (source_topic, source_seq) = message.source().unzip();
         self.single(
@@ -205,6 +207,7 @@ impl Printer {
                 attempts: message.attempts(),
                 error: message.error(),
                 deleted: message.is_deletion(),
+                stale,
             }),
         )
     }

@@ -16,8 +16,8 @@ use crate::cli::{Subscribe, Until};
 use crate::commands::connect::CLOSE_TIMEOUT;
 use crate::commands::hints;
 use crate::commands::streams::receipts::no_stream;
-use crate::commands::streams::session::{configured, read, report_stale, report_stale_once};
-use crate::exit::{Code, failure, usage};
+use crate::commands::streams::session::{configured, fail_unless_leaf, read, report_stale, report_stale_once};
+use crate::exit::{Code, failure, partial, usage};
 use crate::output::Output;
 use crate::stdout::{is_pipe, pipe_emptied};
 
@@ -25,7 +25,8 @@ use crate::stdout::{is_pipe, pipe_emptied};
 const FIRST_READ: Duration = Duration::from_secs(3);
 
 enum Item {
-    Read(ReadEvent),
+    /// With whether the reader is stale.
+    Read(ReadEvent, bool),
     Delivered(Delivery),
 }
 
@@ -42,6 +43,22 @@ pub(super) struct Stored {
     /// See [`FIRST_READ`].
     may_read_at_end: bool,
     began_stale: bool,
+    /// `None` for a read that follows its streams, or that accepts what is stale.
+    doubts: Option<Doubts>,
+}
+
+/// What makes the output of a read that ends incomplete.
+struct Doubts {
+    start: Start,
+    has_missed: bool,
+    /// The streams that are copies which lag.
+    lagging: Vec<String>,
+}
+
+impl Doubts {
+    const fn new(start: Start) -> Self {
+        Self { start, has_missed: false, lagging: Vec::new() }
+    }
 }
 
 impl Stored {
@@ -68,15 +85,18 @@ impl Stored {
                 "{flag} with a sequence number needs one stream, but the patterns match {names}"
             )));
         }
+        let follows = !flags.no_follow && flags.until.is_none();
+        let mut doubts = Doubts::new(start);
         let mut items = SelectAll::new();
-        for stream in streams.into_values() {
+        for (stream_name, stream) in streams {
             items.push(match &flags.consumer {
                 Some(name) => {
                     deliveries(configured(stream.consumer(name).start(start), &flags.redelivery).messages().await?)
                 }
                 None => {
-                    let follows = !flags.no_follow && flags.until.is_none();
-                    events(read(&stream, start, follows || flags.stale).await?, follows, flags.until)
+                    let reader = read(&stream, start, follows || flags.stale).await?;
+                    doubts.lagging.extend(reader.is_stale().then_some(stream_name));
+                    events(reader, follows, flags.until)
                 }
             });
         }
@@ -86,7 +106,21 @@ impl Stored {
             is_paced: flags.consumer.is_some() && is_pipe(),
             may_read_at_end: subscribe.count.is_some(),
             began_stale: client.stale_reads() > 0,
+            doubts: (!follows && !flags.stale).then_some(doubts),
         })
+    }
+
+    /// Fails if what was printed is not all that was asked for. The first and the last messages are whatever is left.
+    pub(super) async fn ensure_whole(&mut self, client: &Client) -> Result<()> {
+        let Some(Doubts { start, has_missed, lagging }) = self.doubts.take() else { return Ok(()) };
+        if has_missed && matches!(start, Start::Seq(_) | Start::TimeMs(_)) {
+            return Err(partial("the output is incomplete, because some of these messages are no longer stored"));
+        }
+
+        for stream in lagging {
+            fail_unless_leaf(client, &stream).await?;
+        }
+        Ok(())
     }
 
     /// Prints until `--count` or the end. A message is acknowledged only after it was written, and read if
@@ -103,13 +137,16 @@ impl Stored {
                 }
             };
             match item {
-                Some(Ok(Item::Read(ReadEvent::Message(message)))) => printer.stored(&message, None)?,
-                Some(Ok(Item::Read(ReadEvent::Lagged(missed)))) => printer.lagged(missed)?,
-                Some(Ok(Item::Read(ReadEvent::Stale))) => report_stale(true, printer.output),
-                Some(Ok(Item::Read(ReadEvent::Resumed))) => report_stale(false, printer.output),
-                Some(Ok(Item::Read(_))) => {}
+                Some(Ok(Item::Read(ReadEvent::Message(message), stale))) => printer.stored(&message, None, stale)?,
+                Some(Ok(Item::Read(ReadEvent::Lagged(missed), _))) => {
+                    self.doubts.iter_mut().for_each(|doubts| doubts.has_missed = true);
+                    printer.lagged(missed)?;
+                }
+                Some(Ok(Item::Read(ReadEvent::Stale, _))) => report_stale(true, printer.output),
+                Some(Ok(Item::Read(ReadEvent::Resumed, _))) => report_stale(false, printer.output),
+                Some(Ok(Item::Read(..))) => {}
                 Some(Ok(Item::Delivered(message))) => {
-                    printer.stored(&message, Some(message.deliveries()))?;
+                    printer.stored(&message, Some(message.deliveries()), false)?;
                     self.untaken.push(message);
                     if self.is_paced {
                         printer.out.write_to_empty_pipe();
@@ -167,16 +204,21 @@ impl Drop for Stored {
     }
 }
 
-pub(crate) async fn export(reader: Reader, output: Output) -> Result<()> {
+pub(crate) async fn export(client: &Client, name: String, start: Start, stale: bool, output: Output) -> Result<()> {
+    let reader = read(&client.stream(&name), start, stale).await?;
+    let doubts = Doubts { lagging: Vec::from_iter(reader.is_stale().then_some(name)), ..Doubts::new(start) };
+
     let items = stream::select_all([events(reader, false, None)]);
-    Stored { items, untaken: Vec::new(), is_paced: false, may_read_at_end: false, began_stale: false }
-        .print(&mut Printer::json(output))
-        .await
+    let doubts = (!stale).then_some(doubts);
+    let mut stored =
+        Stored { items, untaken: Vec::new(), is_paced: false, may_read_at_end: false, began_stale: false, doubts };
+    stored.print(&mut Printer::json(output)).await?;
+    stored.ensure_whole(client).await
 }
 
 pub(crate) async fn print_json(message: &StoredMessage, output: Output) -> Result<()> {
     let mut printer = Printer::json(output);
-    printer.stored(message, None)?;
+    printer.stored(message, None, false)?;
     printer.finish().await?;
     Ok(())
 }
@@ -187,7 +229,7 @@ fn events(reader: Reader, follow: bool, until: Option<Until>) -> Items {
             Ok(ReadEvent::CaughtUp) if !follow => None,
             Ok(ReadEvent::Message(message)) if !follow && message.seq() > reader.last_seq_at_start() => None,
             Ok(ReadEvent::Message(message)) if until.is_some_and(|until| is_beyond(&message, until)) => None,
-            event => Some((event.map(Item::Read), reader)),
+            event => Some((event.map(|event| Item::Read(event, reader.is_stale())), reader)),
         }
     };
     stream::unfold(reader, next).boxed()

@@ -126,7 +126,7 @@ impl Api {
                 call::call(session, asked).boxed().await
             }
             Action::Request => exchange::request(session, asked).await,
-            Action::Last => exchange::last(session, &asked.name),
+            Action::Last => exchange::last(session, &asked.name).boxed().await,
             // Boxed, so that a publish does not pay for the size of these futures.
             Action::Store(action) => store::respond(action, session, asked).boxed().await,
             Action::ListTopics => topics::list(survey, &context.pubsub, permit, asked).boxed().await,

@@ -93,3 +93,11 @@ pub(super) fn ok(value: &Value) -> Response {
 pub(super) fn done() -> Response {
     StatusCode::NO_CONTENT.into_response()
 }
+
+/// Gives a response that may be out of date or incomplete the header `Sinew-Stale`.
+pub(super) fn marked(mut response: Response, is_stale: bool) -> Response {
+    if is_stale {
+        response.headers_mut().insert("sinew-stale", HeaderValue::from_static("true"));
+    }
+    response
+}

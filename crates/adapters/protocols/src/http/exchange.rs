@@ -3,21 +3,22 @@
 use std::time::Instant;
 
 use axum::http::StatusCode;
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use serde_json::json;
 use sinew_core::request::SERVICE_ERROR_CODE;
 use sinew_core::session::{Publish, PublishOptions, STATUS, Session, Subscribe};
 use sinew_pubsub::{Queued, Slice, Wants};
 use sinew_services::calls::missing_nodes_text;
-use sinew_topic::validate_topic;
+use sinew_topic::{Pattern, validate_topic};
 use sinew_wire::entry::{Entries, Entry};
 use sinew_wire::{Headers, PublishResult, RefusedRun};
 
 use super::asked::Asked;
-use super::error::{HttpError, json_response};
+use super::error::{HttpError, json_response, marked};
 use super::executed::Executed;
 use super::parameters::Parameters;
 use super::{message, store};
+use crate::context::Context;
 use crate::session::{ClientSession, NO_RESPONDERS, find_header};
 
 pub(super) async fn publish(session: &mut ClientSession, asked: Asked) -> Result<Response, HttpError> {
@@ -174,17 +175,27 @@ async fn next_message(session: &mut ClientSession) -> Result<Slice, HttpError> {
     }
 }
 
-pub(super) fn last(session: &mut ClientSession, topic: &str) -> Result<Response, HttpError> {
+pub(super) async fn last(session: &mut ClientSession, topic: &str) -> Result<Response, HttpError> {
     validate_topic(topic).map_err(|error| HttpError::bad_request(error.to_string()))?;
+    let is_stale = is_retained_stale(session.context(), topic).await;
+
     let now = Instant::now();
     session.subscribe(Subscribe { pattern: topic, last: true, ..Subscribe::default() }, now)?;
-    match session.queue().pop(1, usize::MAX, now) {
+    let response = match session.queue().pop(1, usize::MAX, now) {
         Some(Queued::Messages { slice, .. }) if slice.run().retained => {
             let (headers, payload) = first(&slice);
-            Ok(message::response(headers, payload, session.context()))
+            message::response(headers, payload, session.context())
         }
-        _ => Err(HttpError(StatusCode::NOT_FOUND, format!("{topic} has no retained value"))),
-    }
+        _ => HttpError(StatusCode::NOT_FOUND, format!("{topic} has no retained value")).into_response(),
+    };
+    Ok(marked(response, is_stale))
+}
+
+/// Whether the retained values of a pattern may be out of date. Call it before they are read, because it gives a node
+/// that is catching up a moment. The subscription refuses an invalid pattern.
+pub(super) async fn is_retained_stale(context: &Context, pattern: &str) -> bool {
+    let Ok(pattern) = Pattern::parse(pattern) else { return false };
+    !context.pubsub.are_retained_current(&pattern).await
 }
 
 /// The headers and the payload of the first message.

@@ -19,7 +19,7 @@ use sinew_wire::view::Presence;
 use sinew_wire::{LookupOutcome, PeerId, ServiceInstance, ServiceSummaryRow};
 
 use super::asked::Asked;
-use super::error::{HttpError, ok};
+use super::error::{HttpError, marked, ok};
 use crate::context::Context;
 
 /// The most instances of one name that a listing of announcements shows.
@@ -48,7 +48,14 @@ pub(super) async fn list(
     let is_wanted = |name: &str| served.as_ref().map(|served| served.lacks(context, name)) == wants_announcements;
 
     let mut listing = match parameters.text("q") {
-        None => page(context, permit, parameters.text("after"), limit, is_wanted),
+        None => {
+            let missing = context.discovery.unlisted_nodes().await.len();
+            let mut page = page(context, permit, parameters.text("after"), limit, is_wanted);
+            if missing > 0 {
+                page["missing"] = missing.into();
+            }
+            page
+        }
         Some(words) => {
             parameters.refuse(&["after"], "a search has one page")?;
             search(context, permit, words, limit, is_wanted).await?
@@ -64,7 +71,7 @@ pub(super) async fn list(
         let rows = listing["services"].as_array_mut().into_iter().flatten();
         join_all(rows.map(|row| add_states(context, permit, &members, row))).await;
     }
-    Ok(ok(&listing))
+    Ok(marked(ok(&listing), listing["missing"].as_u64().is_some_and(|missing| missing > 0)))
 }
 
 /// The procedures on the nodes that have answered.

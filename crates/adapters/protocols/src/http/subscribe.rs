@@ -16,8 +16,9 @@ use sinew_survey::shown;
 use sinew_wire::entry::Entries;
 
 use super::asked::{Asked, pattern};
-use super::error::HttpError;
+use super::error::{HttpError, marked};
 use super::events::{Events, Feed, respond};
+use super::exchange::is_retained_stale;
 use crate::context::LARGE_BUFFER;
 use crate::json;
 use crate::session::ClientSession;
@@ -27,6 +28,8 @@ const CHUNK_MESSAGES: usize = 256;
 
 pub(super) async fn subscribe(mut session: ClientSession, asked: Asked) -> Result<Response, HttpError> {
     let mut events = Events::new(&asked)?;
+    let is_stale =
+        asked.parameters.switch("last")? && is_retained_stale(session.context(), &pattern(&asked.name)).await;
     start(&mut session, &asked)?;
 
     // A browser that has seen an id sends it when it reconnects. Its value does not matter: nothing is replayed.
@@ -41,7 +44,7 @@ pub(super) async fn subscribe(mut session: ClientSession, asked: Asked) -> Resul
     if has_reconnected || !is_known {
         events.event(&json!({ "event": "lagged" }));
     }
-    Ok(respond(Subscription { session, events }))
+    Ok(marked(respond(Subscription { session, events }), is_stale))
 }
 
 fn start(session: &mut ClientSession, asked: &Asked) -> Result<(), HttpError> {

@@ -632,7 +632,8 @@ pub struct Fetch {
     pub filtered: bool,
     /// The first sequence number to return.
     pub from: u64,
-    /// Skips messages stored before this time, in milliseconds since 1970.
+    /// Skips messages stored before this time, in milliseconds since 1970. A reader that begins with `from` = 1 is told
+    /// if a limit has dropped later ones.
     pub since_ms: u64,
     /// The stream's last sequence number when the reader started. Later messages are *live*.
     pub live_after: u64,

@@ -15,6 +15,16 @@ impl Page {
         self.ack_wait_ms = removed.unwrap_or(DISCARDED);
     }
 
+    /// The answer to a get, without its value. The same field says whether the bucket is a copy, which may lag.
+    pub fn of_key(is_copy: bool) -> Self {
+        Self { ack_wait_ms: is_copy.into(), ..Self::default() }
+    }
+
+    /// See [`Self::of_key`].
+    pub const fn is_of_copy(&self) -> bool {
+        self.ack_wait_ms != 0
+    }
+
     /// What a reader that has resumed may have missed up to `next`. A new reader goes by `missed` alone.
     pub fn missed_on_resuming(&self, stream: &str) -> Result<u64, Rejection> {
         match self.ack_wait_ms {

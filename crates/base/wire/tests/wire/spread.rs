@@ -4,7 +4,7 @@ use bytes::BytesMut;
 use proptest::prelude::*;
 use sinew_wire::PeerId;
 use sinew_wire::retained::{Record, Stamp};
-use sinew_wire::spread::{Cause, MAX_LIST, Note, Place};
+use sinew_wire::spread::{Cause, MAX_LIST, Note, Place, Shared};
 use sinew_wire::stamps::{StampReader, StampWriter, Stamped};
 
 #[test]
@@ -16,7 +16,7 @@ fn notes_keep_their_layout_and_are_refused_when_cut_short() {
 
     let five = 5_u64.to_le_bytes();
     let place = Place { walk: 3, topic: "a" };
-    let notes: [(Note<'_>, &[&[u8]]); 11] = [
+    let notes: [(Note<'_>, &[&[u8]]); 14] = [
         (Note::Value(Cause::Own, record), &[&[0, 0], &encoded_record]),
         (Note::Offer(Cause::Update, stamp, "a"), &[&[1, 1], &five, &[9; 32], b"\x01\0a"]),
         (Note::Want(Cause::Repair, "a"), &[&[2, 2], b"\x01\0a"]),
@@ -25,6 +25,9 @@ fn notes_keep_their_layout_and_are_refused_when_cut_short() {
         (Note::Flushed(5), &[&[7], &five]),
         (Note::HandOver, &[&[8]]),
         (Note::TakenOver, &[&[9]]),
+        (Note::Compared(5), &[&[12], &five]),
+        (Note::Shared(Shared { before: 5, confirmed: 0 }), &[&[13], &five, &[0; 8]]),
+        (Note::Forgotten(stamp, "a"), &[&[14], &five, &[9; 32], b"\x01\0a"]),
         (
             Note::List { number: 5, with_recent: true, from: place, sums: &[[7; 8]; 256] },
             &[&[10], &five, b"\x01\x03\0\0\0\x01\0a", &[7; 2_048]],
@@ -46,7 +49,7 @@ fn notes_keep_their_layout_and_are_refused_when_cut_short() {
         assert!(rest.is_empty());
         assert!((0..encoded.len()).all(|len| Note::decode(&mut &encoded[..len]).is_err()));
     }
-    assert!(Note::decode(&mut &[12][..]).is_err());
+    assert!(Note::decode(&mut &[15][..]).is_err());
 }
 
 #[test]

@@ -102,7 +102,7 @@ fn a_reload_of_presence_reports_only_the_difference() {
 }
 
 #[test]
-fn a_node_that_is_behind_takes_no_value_back_until_it_is_complete() {
+fn a_node_that_is_behind_takes_no_value_back_and_leaves_the_view_incomplete() {
     let now = Instant::now();
     let mut copy = LocalCopy::new(ViewSource::Retained(">".to_owned()));
     apply(&mut copy, [value("a", 5, 0), value("b", 5, 0), value("c", 5, 0)].concat(), now);
@@ -115,10 +115,10 @@ fn a_node_that_is_behind_takes_no_value_back_until_it_is_complete() {
 
     apply(&mut copy, value("a", 5, 0), now);
     apply(&mut copy, [COMPLETE], now);
-    let mut reported = changes(&mut copy, now);
-    assert_eq!(reported.pop().unwrap(), "true");
-    reported.sort();
-    assert_eq!(reported, ["-c=5", "~b=3"]);
+    assert_eq!(changes(&mut copy, now), ["-c=5"]);
+
+    apply(&mut copy, value("b", 5, 0), now);
+    assert_eq!(changes(&mut copy, now), ["true"]);
 }
 
 #[test]

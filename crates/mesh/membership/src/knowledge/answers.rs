@@ -49,10 +49,15 @@ impl Knowledge {
         self.arrivals
     }
 
-    /// The nodes whose services will be known soon, so that waiting for them is worthwhile. A node that is catching up
-    /// names itself.
-    pub fn arriving(&self) -> Vec<PeerId> {
-        let own = (self.standing == Standing::CatchingUp).then_some(self.node);
+    /// Whether this node is learning what its realm has, after its start or after a pause.
+    pub fn is_catching_up(&self, now: Instant) -> bool {
+        self.standing == Standing::CatchingUp || self.was_paused(now)
+    }
+
+    /// The nodes whose services will be known soon, so that waiting for them is worthwhile. A node that is
+    /// [catching up](Self::is_catching_up) names itself.
+    pub fn arriving(&self, now: Instant) -> Vec<PeerId> {
+        let own = self.is_catching_up(now).then_some(self.node);
         self.arriving.keys().copied().chain(own).collect()
     }
 
@@ -79,7 +84,7 @@ impl Knowledge {
 
     /// The nodes that are [arriving](Self::arriving), or are [unreachable](Self::unreachable) and may have the service.
     pub fn unseen(&self, name: &str, now: Instant) -> Vec<PeerId> {
-        let mut unseen = self.arriving();
+        let mut unseen = self.arriving(now);
         for node in self.unreachable(Some(name), now) {
             if !unseen.contains(&node) {
                 unseen.push(node);

@@ -39,6 +39,10 @@ pub struct Knowledge {
     pub(super) arrivals: u64,
     /// When this node last met another, or got a part of the state that it lacks.
     pub(super) progressed: Option<Instant>,
+    /// See [`Self::trust_until`].
+    pub(super) trusted_until: Option<Instant>,
+    /// Whether it is comparing its records with its neighbours, after a pause.
+    pub(super) is_rechecking: bool,
     pub(super) requests: Requests,
     pub(super) verdict: Verdict,
 }
@@ -103,6 +107,8 @@ impl Knowledge {
             awaited: BTreeSet::new(),
             arrivals: 0,
             progressed: None,
+            trusted_until: None,
+            is_rechecking: false,
             requests: Requests::default(),
             verdict: Verdict::default(),
         }

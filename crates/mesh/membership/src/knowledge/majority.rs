@@ -54,11 +54,13 @@ impl Knowledge {
         self.verdict.is_out_of_contact || self.verdict.has_joined_minority
     }
 
-    /// For views of retained values: whether it is cut off, or would be if the unsteady members were lost.
+    /// For views of retained values: whether it was paused, is cut off, or would be if the unsteady members were lost.
     pub fn may_lack_values(&self, now: Instant) -> bool {
         let counts = |peer| self.up.get(peer).is_some_and(|contact| contact.counts);
         let unsteady = self.unsteady.members(now).filter(|(peer, _)| counts(peer)).count();
-        self.is_cut_off() || 2 * (self.counted_losses().count() + unsteady) >= self.counted_members()
+        self.is_cut_off()
+            || self.is_rechecking
+            || 2 * (self.counted_losses().count() + unsteady) >= self.counted_members()
     }
 
     /// Whether this node has itself lost half of its realm. Unlike [`Self::is_cut_off`], a suspicion is not enough.

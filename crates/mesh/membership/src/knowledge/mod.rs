@@ -8,6 +8,7 @@ mod answers;
 mod facts;
 mod majority;
 mod member;
+mod pause;
 mod standing;
 #[cfg(test)]
 mod tests;

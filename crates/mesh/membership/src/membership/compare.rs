@@ -193,7 +193,8 @@ impl Membership {
             // The gossip has missed this node, and may have done so more than once.
             self.schedule.trust_gossip_until = now;
         }
-        self.ask_for(from, wanted, buckets == 0, now);
+        self.ask_for(from, wanted.clone(), buckets == 0, now);
+        self.note_compared(from, wanted);
         self.push(from, &behind);
     }
 

@@ -14,6 +14,7 @@ mod outdated;
 mod own;
 mod pace;
 mod pacing;
+mod pause;
 mod pending;
 mod pull;
 mod receipts;
@@ -39,7 +40,7 @@ use self::lost::Lost;
 pub use self::member::Member;
 use self::own::LocalNode;
 use self::pace::Pace;
-use self::pending::{Join, PendingRequest, Purpose, Rumours, Schedule, Settle, Trees};
+use self::pending::{Join, PendingRequest, Purpose, Recheck, Rumours, Schedule, Settle, Trees};
 use self::table::MemberTable;
 use crate::detector::Detector;
 use crate::knowledge::Probes;
@@ -74,6 +75,7 @@ pub struct Membership {
     joins: BTreeMap<PeerId, Join>,
     /// Whether a member has answered a comparison. A node that has only been contacted knows just that one member.
     has_compared: bool,
+    recheck: Option<Recheck>,
     is_link_thin: bool,
     /// How often a member that was up here has taken a new identity.
     returns: u32,
@@ -136,6 +138,7 @@ impl Membership {
             next_request: 0,
             joins: BTreeMap::new(),
             has_compared: false,
+            recheck: None,
             is_link_thin: false,
             returns: 0,
             former: BTreeSet::new(),
@@ -500,6 +503,7 @@ impl Membership {
         self.apply_detector(now);
         self.start_pulls(now);
         self.check_settles(now);
+        self.review_recheck();
 
         if self.own.set_digests(self.detector.is_large()) {
             self.sign(now);

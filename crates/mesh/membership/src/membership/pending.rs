@@ -95,6 +95,14 @@ pub(super) struct Join {
     pub(super) again_at: Instant,
 }
 
+/// The comparisons that follow a pause of this node.
+#[derive(Debug, Default)]
+pub(super) struct Recheck {
+    /// The neighbours, each with the records that are being fetched because of its answer. `None` until it has answered.
+    pub(super) open: BTreeMap<PeerId, Option<Vec<PeerId>>>,
+    pub(super) has_answer: bool,
+}
+
 /// When each periodic job is due.
 #[derive(Debug)]
 pub(super) struct Schedule {

@@ -276,7 +276,8 @@ impl Membership {
                 self.pull_failed(id, now);
             }
             Purpose::Copies { asked } => _ = self.on_copies(ask.to, &asked, &[], now),
-            Purpose::Records { .. } | Purpose::Confirm => {}
+            Purpose::Records { asked, .. } => self.note_unfetched(&asked),
+            Purpose::Confirm => {}
         }
     }
 }

@@ -94,6 +94,7 @@ impl Membership {
         }
         if self.schedule.compare_at <= now {
             self.schedule.compare_at = now + self.config.anti_entropy * self.slowness();
+            self.repeat_recheck(now);
             self.start_comparisons(now);
             self.expire(now);
         }

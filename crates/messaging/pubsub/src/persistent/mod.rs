@@ -7,6 +7,7 @@
 //! A topic has either a persistent value or a [local one](crate::retained::local). Each kind has its own limits.
 
 pub(crate) mod digest;
+pub(crate) mod history;
 pub(crate) mod merge;
 pub(crate) mod publish;
 pub(crate) mod records;

@@ -6,6 +6,7 @@ use std::time::Instant;
 use bytes::{Bytes, BytesMut};
 
 use super::digest::Digest;
+use super::history::RetainedHistory;
 use super::unwritten::UnwrittenValues;
 use crate::hub::PubSub;
 use crate::retained::value::Value;
@@ -94,6 +95,16 @@ impl PubSub {
     pub fn forgot_retained_since(&self, mark: &RetainedMark) -> bool {
         let mut shards = self.0.shards.iter().enumerate();
         shards.any(|(number, shard)| shard.state.lock().persistent.forgotten > mark.serial(number))
+    }
+
+    /// What keeps the values that were deleted long ago from coming back. Save it before the values.
+    pub fn retained_history(&self) -> RetainedHistory {
+        self.0.persistence.history.export()
+    }
+
+    /// Applies a saved history, right after the values that were saved with it.
+    pub fn restore_retained_history(&self, history: &RetainedHistory) {
+        self.0.persistence.history.restore(history);
     }
 
     /// The digest of the persistent values.

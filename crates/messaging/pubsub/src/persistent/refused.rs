@@ -56,6 +56,11 @@ impl RefusedCopies {
         is_newer && state.topics.remove(value.topic()).is_some()
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        let state = self.state.lock();
+        state.topics.is_empty() && !state.has_overflowed
+    }
+
     /// Whether a view of this pattern may lack a value, or have an old one.
     pub(crate) fn concern(&self, pattern: &Pattern) -> bool {
         if !self.has_any.load(Relaxed) {

@@ -11,14 +11,15 @@ use sinew_wire::PeerId;
 use sinew_wire::retained::Stamp;
 
 use super::digest::Sums;
+use super::history::History;
 use super::refused::RefusedCopies;
 use super::unwritten::Unwritten;
 use crate::config::PubSubConfig;
 use crate::retained::value::{Value, wall_clock};
 use crate::retained::values::Values;
 
-/// How long the deletions beyond a shard's own are remembered, in microseconds. A node that was away for longer brings
-/// the value back, and a leaf keeps it.
+/// How long the deletions beyond a shard's own are remembered, in microseconds. A node that was away for longer learns
+/// of them by the [history](super::history), and a leaf keeps the value.
 const DELETION_LIFE: u64 = 24 * 3_600 * 1_000_000;
 
 /// A shard may remember this many deletions however old they are and however many the others have, unless the limit
@@ -38,6 +39,7 @@ pub(crate) struct Persistence {
     /// Of values and deletions.
     pub(super) record_bytes: AtomicUsize,
     pub(super) sums: Sums,
+    pub(super) history: History,
     pub(super) changes: AtomicU64,
     pub(super) refused: AtomicU64,
     pub(super) refused_copies: AtomicU64,
@@ -171,6 +173,7 @@ impl Table {
     fn forget_oldest(&mut self) {
         if let Some(deletion) = self.deletions.values().next().and_then(|oldest| self.values.remove(oldest.key())) {
             self.forgotten = self.forgotten.max(deletion.serial);
+            self.all.history.forgot(deletion.stamp().time);
             self.uncount(&deletion);
         }
     }
@@ -190,7 +193,9 @@ impl Table {
         } else {
             all.values.fetch_add(1, Relaxed);
             all.bytes.fetch_add(value.entry_bytes(), Relaxed);
-            all.sums.add(&value.record());
+            let record = value.record();
+            all.sums.add(&record);
+            all.history.stored(record.stamp.time);
         }
     }
 

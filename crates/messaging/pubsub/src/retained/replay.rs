@@ -20,6 +20,8 @@ pub(crate) struct Replay {
     pattern: Pattern,
     /// The table's last serial when the subscription began. Later updates reach it as messages.
     last_serial: u64,
+    /// Whether the values get the header that says that they may be out of date.
+    is_stale: bool,
     is_visible: Box<dyn Fn(&Topic) -> bool + Send>,
     page: VecDeque<Slice>,
     /// Whether to pause before the next page is read.
@@ -33,12 +35,14 @@ impl Replay {
     pub(crate) fn new(
         values: &Values,
         pattern: &Pattern,
+        is_stale: bool,
         is_visible: impl Fn(&Topic) -> bool + Send + 'static,
     ) -> Self {
         Self {
             walk: values.walk_for(pattern),
             pattern: pattern.clone(),
             last_serial: values.last_serial(),
+            is_stale,
             is_visible: Box::new(is_visible),
             page: VecDeque::new(),
             is_pause_due: false,
@@ -88,7 +92,8 @@ impl Replay {
         };
         let mut values = self.walk.page(is_due).unwrap_or_default();
         values.sort_by_cached_key(|value| (value.stamp().time, value.serial));
-        let slices = values.iter().map(|value| value.to_slice(budget, now));
+        let marked = values.into_iter().map(|value| if self.is_stale { value.marked_stale() } else { value });
+        let slices = marked.map(|value| value.to_slice(budget, now));
         slices.filter(|slice| (self.is_visible)(&slice.run().topic)).collect()
     }
 }

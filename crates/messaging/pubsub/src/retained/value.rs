@@ -6,9 +6,11 @@ use std::time::{Duration, Instant, SystemTime};
 use bytes::{Bytes, BytesMut};
 use sinew_connection::clock;
 use sinew_core::Budget;
+use sinew_core::session::STALE;
 use sinew_topic::Topic;
-use sinew_wire::entry::{self, Entries, Summary};
+use sinew_wire::entry::{self, Entries, Entry, Summary};
 use sinew_wire::retained::{self, Record, Stamp};
+use sinew_wire::{MAX_SMALL_HEADERS, encode_header};
 
 use crate::run::{Origin, Run, Slice};
 
@@ -151,6 +153,19 @@ impl Value {
 
     pub(crate) fn is_expired(&self, now: Instant) -> bool {
         self.expires().is_some_and(|at| at <= now)
+    }
+
+    /// This value with the header [`STALE`], if its headers leave room for that in every client.
+    pub(crate) fn marked_stale(self) -> Self {
+        let Some((_, entry)) = Entries::new(self.entry()).next() else { return self };
+        let mut headers = BytesMut::from(entry.headers);
+        if encode_header(STALE, b"true", &mut headers).is_err() || headers.len() > MAX_SMALL_HEADERS {
+            return self;
+        }
+
+        let mut marked = BytesMut::new();
+        Entry { headers: &headers, ..entry }.encode(&mut marked);
+        Self::encode(&Record { entry: &marked, ..self.record() }, self.expires(), self.stamped)
     }
 
     /// The message for a subscriber. It shares the value's bytes, but may outlive it, and so reserves queue memory

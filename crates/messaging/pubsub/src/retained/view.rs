@@ -62,9 +62,7 @@ impl PubSub {
         if spread.progress.receiver_count() >= MAX_VIEWS {
             return Err(Refusal::Limit { limit: Limit::Watches, allowed: MAX_VIEWS as u64 });
         }
-        let node = spread.progress.subscribe();
-        hub.review_progress(&mut spread, now);
-        spread.wake();
+        let node = hub.watch_progress(&mut spread, now);
         drop(spread);
 
         let key = hub.next_key.fetch_add(1, Ordering::Relaxed);

@@ -186,7 +186,7 @@ impl Router {
 
         for (index, (node, provider, _)) in missed.iter().enumerate() {
             let why = if *provider == self.node {
-                "this node has not joined its realm yet, which may have more providers"
+                "this node has not joined its realm yet or was paused, and the realm may have more providers"
             } else if provider == node {
                 "a node that may have providers has not answered"
             } else {

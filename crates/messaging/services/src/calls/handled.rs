@@ -1,7 +1,7 @@
 //! What a call to all has dealt with, so that each provider has one outcome, even one that moves or restarts.
 //!
-//! The call takes the providers in rounds, because some nodes list theirs late. A later round takes only providers that
-//! existed in the first one, from nodes that the call is still waiting for.
+//! The call takes the providers in rounds, because some nodes list theirs late. A later round takes only providers of
+//! nodes that the call is still waiting for, and none that may be a called one after its restart.
 
 use std::time::{Duration, Instant};
 
@@ -56,12 +56,15 @@ impl Handled {
 
     /// Adds the providers of a set that belong to the call, and returns them. Each moving provider that is still missing
     /// adds its former node to `awaited`.
+    ///
+    /// The second list has those that must fail instead. They have the id of a called provider, and have been announced
+    /// or updated since the call began. So they may be that provider after a restart, or another one with its login.
     pub(crate) fn add<'a>(
         &mut self,
         set: &'a Providers,
         (directory, name): (&dyn Directory, &str),
         awaited: &mut Vec<PeerId>,
-    ) -> Vec<&'a Provider> {
+    ) -> (Vec<&'a Provider>, Vec<&'a Provider>) {
         let moving = directory.moving(name);
         self.moved.extend(moving.iter().map(|(_, client)| *client));
 
@@ -70,27 +73,31 @@ impl Handled {
             false => self.expects(&one.node) && !self.clients.contains(&(one.provider, one.instance)),
         };
         let mut new = at_their_latest_nodes(set.instances.iter().filter(is_open).collect());
-        self.listed.extend(new.iter().map(|one| one.node));
+        let nodes: Vec<_> = new.iter().map(|one| one.node).collect();
 
+        let mut doubtful = Vec::new();
         if self.awaited.is_some() && !new.is_empty() {
             let announced = directory.announced_since(name, self.begun);
-            let is_young =
-                |one: &Provider| announced.get(&(one.node, one.id)).is_some_and(|at| self.is_young(one, *at));
-            new.retain(|one| self.moved.contains(&one.instance) || !is_young(one));
+            let announced = |one: &Provider| {
+                announced.get(&(one.node, one.id)).copied().filter(|_| !self.moved.contains(&one.instance))
+            };
+
+            // An update makes a provider seem new too. So age excludes only one whose node has listed others before.
+            new.retain(|one| {
+                !self.listed.contains(&one.node) || announced(one).is_none_or(|at| at <= self.begun + TRANSIT)
+            });
+            (doubtful, new) =
+                new.into_iter().partition(|one| announced(one).is_some() && self.keys.contains(&one.provider));
         }
 
-        for one in &new {
+        self.listed.extend(nodes);
+        for one in new.iter().chain(&doubtful) {
             self.clients.insert((one.provider, one.instance));
             self.keys.insert(one.provider);
             self.instances.insert(one.instance);
         }
         awaited.extend(self.missing(&moving));
-        new
-    }
-
-    /// A provider with the id of one that was called may be that one after a restart, so it gets no benefit of the doubt.
-    fn is_young(&self, provider: &Provider, announced: Instant) -> bool {
-        announced > self.begun + TRANSIT || self.keys.contains(&provider.provider)
+        (new, doubtful)
     }
 
     /// Ends a round. Of the nodes that are `unseen` or `awaited`, it leaves those that have had no outcome, and that
@@ -99,7 +106,10 @@ impl Handled {
         unseen.retain(|node| self.expects(node) && self.closed.insert(*node));
         awaited.retain(|node| self.expects(node));
 
-        self.closed.extend(self.listed.iter().filter(|node| !awaited.contains(node)));
+        // A node that was paused may have an old listing of any member.
+        if !awaited.contains(&self.node) {
+            self.closed.extend(self.listed.iter().filter(|node| !awaited.contains(node)));
+        }
         self.awaited = Some(awaited.clone());
     }
 

@@ -368,7 +368,7 @@ impl Procedure {
         let may_lack = |other: &PeerId| *other == node || set.instances.iter().all(|one| one.node != *other);
         awaited.retain(may_lack);
         awaited.extend(&set.unlisted);
-        let new = handled.add(&set, (directory, &self.name), &mut awaited);
+        let (new, doubtful) = handled.add(&set, (directory, &self.name), &mut awaited);
         awaited.sort_unstable();
         awaited.dedup();
         unseen.retain(|other| may_lack(other) && !awaited.contains(other));
@@ -377,7 +377,7 @@ impl Procedure {
 
         let available: HashMap<InstanceId, Pick> = state.balancer.choose_all(now).map(|pick| (pick.id, pick)).collect();
         let mut picks = Vec::new();
-        let mut missed = Vec::new();
+        let mut missed: Vec<_> = doubtful.into_iter().filter(|one| self.admits(one)).cloned().collect();
         for one in new.into_iter().filter(|one| self.admits(one)) {
             if let Some(pick) = available.get(&id_of(one)) {
                 picks.push((Picked { idempotent: false, ..state.start(*pick, now) }, one.clone()));

@@ -2,6 +2,7 @@
 //! the gossip.
 
 use std::cmp::Reverse;
+use std::time::Instant;
 
 use hashbrown::HashMap;
 use sinew_connection::clock;
@@ -52,6 +53,10 @@ impl Cache {
     /// Records that a table has grown.
     pub(crate) const fn charge(&mut self, bytes: usize) {
         self.added_bytes += bytes;
+    }
+
+    pub(crate) fn outdate(&mut self, at: Instant) {
+        self.tables.values_mut().for_each(|table| table.outdate(at));
     }
 
     pub(crate) fn remove_node(&mut self, node: &PeerId) {

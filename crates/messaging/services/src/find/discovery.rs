@@ -357,6 +357,9 @@ impl Discovery {
     ///
     /// Cancel safe. A fetch that has started completes and serves later lookups.
     pub async fn lookup_report(&self, permit: &Permit, name: &str, deadline: Duration) -> LookupReport {
+        if name == LookupReport::ANY_SERVICE {
+            return LookupReport::new(LookupOutcome::NotFound, self.unlisted_nodes().await, false);
+        }
         if let Err(error) = check_name(name) {
             return LookupReport::refused(refusal_of(error, 0));
         }
@@ -410,9 +413,21 @@ impl Discovery {
     /// Drops the cached instances of a name, for example because one of them turned out to be gone.
     pub fn forget(&self, name: &str) {
         if let Some(table) = self.shared().state.lock().cache.get(name) {
-            table.outdate();
+            table.outdate(clock::now());
         }
         self.shared().next_revision();
+    }
+
+    /// Drops the cached instances of all names, also for the lookups and calls that have begun after `since`.
+    pub fn forget_all(&self, since: Instant) {
+        self.shared().state.lock().cache.outdate(since);
+        self.shared().next_revision();
+    }
+
+    /// The nodes whose services a listing may lack. This node stands for those that it has yet to find.
+    /// It waits up to 2 s for the services that are on their way.
+    pub async fn unlisted_nodes(&self) -> Vec<PeerId> {
+        self.shared().unlisted_nodes().await
     }
 
     /// If a service has just lost its last instance, the time until which a restart is expected
@@ -610,7 +625,7 @@ impl Discovery {
 
     /// The nodes whose services are on their way. A node that is catching up names itself.
     pub fn arriving(&self) -> Vec<PeerId> {
-        self.shared().knowledge.borrow().arriving()
+        self.shared().knowledge.borrow().arriving(clock::now())
     }
 
     /// The current gauges and counters.

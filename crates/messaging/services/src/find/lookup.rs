@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use hashbrown::HashSet;
 use sinew_connection::clock;
+use sinew_membership::knowledge::Knowledge;
 use sinew_wire::{LookupOutcome, LookupReport, PeerId};
 use tokio::sync::watch;
 use tokio::time::{self, sleep_until};
@@ -18,6 +19,9 @@ use crate::find::table::{Origin, Row};
 /// The longest deadline of a lookup. By then the membership has given up on any node that stays silent.
 const MAX_DEADLINE: Duration = Duration::from_secs(60);
 
+/// How long a listing waits for the services of a member that has just joined.
+const ARRIVAL_TIME: Duration = Duration::from_secs(2);
+
 /// More instances than fit into the answer to a client.
 const MAX_FOUND: usize = 256;
 
@@ -28,7 +32,8 @@ struct Lookup<'a> {
     /// The nodes that may have had the service at the start. Each is asked or named as missing, unless it gives the
     /// service up. Nodes that get the service later are not awaited, so that a busy realm cannot prolong the lookup.
     expected: HashSet<PeerId>,
-    /// Whether the next reading adds to `expected`. It does so at the start, and while this node is joining.
+    /// Whether the next reading adds to `expected`. It does so at the start, and while this node is joining or
+    /// has been paused.
     is_learning: bool,
 }
 
@@ -67,6 +72,24 @@ impl DiscoveryState {
         }
         lookup.report(reading)
     }
+
+    /// See [`crate::find::Discovery::unlisted_nodes`].
+    pub(crate) async fn unlisted_nodes(&self) -> Vec<PeerId> {
+        // Members that come later are not awaited, so that a busy realm cannot make every listing incomplete.
+        let mut knowledge = self.watch_knowledge();
+        let awaited = knowledge.borrow().arriving(clock::now());
+        let late = |knowledge: &Knowledge| {
+            let arriving = knowledge.arriving(clock::now()).into_iter();
+            arriving.filter(|node| awaited.contains(node)).collect::<Vec<_>>()
+        };
+        let _is_late = time::timeout(ARRIVAL_TIME, knowledge.wait_for(|known| late(known).is_empty())).await.is_err();
+
+        let knowledge = knowledge.borrow();
+        let mut nodes = [late(&knowledge), knowledge.unreachable(None, clock::now())].concat();
+        nodes.sort_unstable();
+        nodes.dedup();
+        nodes
+    }
 }
 
 impl Lookup<'_> {
@@ -79,12 +102,13 @@ impl Lookup<'_> {
 
         // A node that fails or returns is always in the table or in the knowledge, so both are read under the lock.
         let knowledge = shared.knowledge.borrow();
-        let unreachable = knowledge.unreachable(Some(name), clock::now());
-        let is_joining = knowledge.is_joining();
-        let mut silent = knowledge.arriving();
+        let now = clock::now();
+        let unreachable = knowledge.unreachable(Some(name), now);
+        let (is_joining, was_paused) = (knowledge.is_joining(), knowledge.was_paused(now));
+        let mut silent = knowledge.arriving(now);
         drop(knowledge);
 
-        if std::mem::replace(&mut self.is_learning, is_joining) {
+        if std::mem::replace(&mut self.is_learning, is_joining || was_paused) {
             self.expected.extend(table.rows.keys().chain(&silent).chain(&unreachable));
         }
         silent.retain(|node| self.expected.contains(node));

@@ -146,7 +146,7 @@ impl PresenceView {
 
         // Read before the names, because a node's names are added before it stops arriving.
         let knowledge = self.unseen.borrow_and_update();
-        let is_arriving = !knowledge.arriving().is_empty();
+        let is_arriving = !knowledge.arriving(now).is_empty();
         let has_new_member = std::mem::replace(&mut self.arrivals, knowledge.arrivals()) != self.arrivals;
         drop(knowledge);
         self.is_catching_up |= is_arriving || has_new_member;
@@ -237,6 +237,9 @@ impl PresenceView {
         let has = |wait| self.waits.values().any(|other| *other == wait);
         if self.listing.is_some() {
             return Progress::Listing;
+        }
+        if self.unseen.borrow().was_paused(now) {
+            return Progress::Incomplete;
         }
         if self.is_catching_up || has(Wait::Loading) {
             return Progress::Waiting;

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use sinew_connection::clock;
-use sinew_membership::knowledge::Standing;
 use sinew_wire::{PeerId, rollout};
 use tokio::sync::watch;
 use tokio::time::{self, sleep_until};
@@ -56,7 +55,7 @@ impl DiscoveryState {
         loop {
             // Read before the table, to which a member's services are added before it stops arriving.
             let is_arriving = knowledge.borrow_and_update().has_arriving_members() && begun.elapsed() < ARRIVAL_TIMEOUT;
-            let is_catching_up = knowledge.borrow().standing() == Standing::CatchingUp;
+            let is_catching_up = knowledge.borrow().is_catching_up(clock::now());
             let mut reading = self.read_providers(name, scope, since);
 
             let awaits_members =

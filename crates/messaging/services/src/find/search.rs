@@ -61,9 +61,11 @@ impl DiscoveryState {
             if wait.is_zero() { begun + DEFAULT_WAIT } else { Instant::now() + wait.min(self.config.fetch_timeout) };
 
         // The members that are known already keep half of the time for their answers.
-        let arriving = self.knowledge.borrow().arriving();
+        let arriving = self.knowledge.borrow().arriving(Instant::now().into_std());
         let mut knowledge = self.watch_knowledge();
-        let arrived = knowledge.wait_for(|knowledge| knowledge.arriving().iter().all(|node| !arriving.contains(node)));
+        let arrived = knowledge.wait_for(|knowledge| {
+            knowledge.arriving(Instant::now().into_std()).iter().all(|node| !arriving.contains(node))
+        });
         let _is_late = timeout(until.saturating_duration_since(Instant::now()) / 2, arrived).await.is_err();
 
         let (question, sources) = (Question::new(text), self.sources(&arriving));
@@ -80,8 +82,9 @@ impl DiscoveryState {
     /// `awaited` are the members whose services were on their way when the search began.
     fn sources(&self, awaited: &[PeerId]) -> Sources {
         let knowledge = self.knowledge.borrow();
-        let mut skipped: HashSet<_> = knowledge.unreachable(None, Instant::now().into_std()).into_iter().collect();
-        skipped.extend(knowledge.arriving().into_iter().filter(|node| awaited.contains(node)));
+        let now = Instant::now().into_std();
+        let mut skipped: HashSet<_> = knowledge.unreachable(None, now).into_iter().collect();
+        skipped.extend(knowledge.arriving(now).into_iter().filter(|node| awaited.contains(node)));
         drop(knowledge);
 
         let state = self.state.lock();

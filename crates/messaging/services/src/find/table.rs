@@ -107,10 +107,10 @@ impl Row {
         self.failure.as_ref().filter(|failure| failure.at >= since)
     }
 
-    fn outdate(&mut self, now: Instant) {
-        self.outdated.get_or_insert(now);
-        if let Some((_, outdated)) = &mut self.question {
-            outdated.get_or_insert(now);
+    fn outdate(&mut self, at: Instant) {
+        let of_question = self.question.as_mut().map(|(_, outdated)| outdated);
+        for outdated in of_question.into_iter().chain([&mut self.outdated]) {
+            *outdated = Some(outdated.map_or(at, |earlier| earlier.min(at)));
         }
     }
 }
@@ -152,10 +152,9 @@ impl Table {
         }
     }
 
-    /// Makes the next reader ask every node again.
-    pub(crate) fn outdate(&mut self) {
-        let now = clock::now();
-        self.rows.values_mut().for_each(|row| row.outdate(now));
+    /// Makes the readers that begin at this time or later ask every node again.
+    pub(crate) fn outdate(&mut self, at: Instant) {
+        self.rows.values_mut().for_each(|row| row.outdate(at));
         self.located = None;
         self.changed();
     }

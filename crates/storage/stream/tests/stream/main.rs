@@ -17,6 +17,7 @@ mod marks;
 mod model;
 mod order;
 mod outages;
+mod periods;
 mod plain;
 mod quotas;
 mod replaced;

@@ -19,7 +19,7 @@ use super::stale::{confirmed, listing};
 use super::stored;
 use crate::context::Context;
 use crate::http::asked::{Asked, pattern};
-use crate::http::error::{HttpError, ok};
+use crate::http::error::{HttpError, marked, ok};
 use crate::http::message;
 
 pub(super) fn topic(bucket: &str, key: &str) -> Result<String, HttpError> {
@@ -57,16 +57,19 @@ pub(super) async fn get(store: &StoreClient, context: &Context, asked: Asked) ->
     }
     asked.parameters.refuse(&["from", "limit", "preview"], "it needs history")?;
 
-    let Some((value, bucket)) = store.get_with_incarnation(&topic).await? else {
-        return Err(HttpError(StatusCode::NOT_FOUND, format!("{}/{} has no value", asked.name, asked.second)));
+    let (value, is_copy) = store.get_with_incarnation(&topic).await?;
+    let is_stale = is_copy && store.is_lagging(&asked.name).await;
+    let Some((value, bucket)) = value else {
+        let error = HttpError(StatusCode::NOT_FOUND, format!("{}/{} has no value", asked.name, asked.second));
+        return Ok(marked(error.into_response(), is_stale));
     };
 
     let tag = bucket.at(value.seq);
     if Conditions::of(asked.request.headers()).is_known(bucket, value.seq) {
-        return Ok(tagged(tag, StatusCode::NOT_MODIFIED));
+        return Ok(marked(tagged(tag, StatusCode::NOT_MODIFIED), is_stale));
     }
     let headers = Headers::decode(&value.headers).unwrap_or_default();
-    Ok(tagged(tag, message::response(headers, &value.payload, context)))
+    Ok(marked(tagged(tag, message::response(headers, &value.payload, context)), is_stale))
 }
 
 pub(super) async fn write(

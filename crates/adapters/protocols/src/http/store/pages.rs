@@ -62,7 +62,7 @@ pub(super) fn fetch(info: &StreamInfo, filter: Option<String>, start: Start) -> 
     let (from, since_ms) = match start {
         Start::First => (info.first_seq, 0),
         Start::Seq(seq) => (seq, 0),
-        Start::TimeMs(time) => (info.first_seq, time),
+        Start::TimeMs(time) => (1, time),
         _ => (info.last_seq.saturating_add(1), 0),
     };
     Fetch {
@@ -97,9 +97,12 @@ pub(super) async fn messages(
 
     let mut page = json!({ "messages": shown(rows), "next": next });
     // A page beyond the end is no error, because a client may count on until it gets an empty one.
-    if let Some(Start::Seq(from)) = start
-        && (has_gap || matches!(check_position(&info, from), Err(Rejection::Conflict(_))))
-    {
+    let is_partial = match start {
+        Some(Start::Seq(from)) => has_gap || matches!(check_position(&info, from), Err(Rejection::Conflict(_))),
+        Some(Start::TimeMs(_)) => has_gap,
+        _ => false,
+    };
+    if is_partial {
         page["lagged"] = true.into();
     }
     Ok(listing(page, is_stale))

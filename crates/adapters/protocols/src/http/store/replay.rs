@@ -13,7 +13,7 @@ use super::open::open;
 use super::pages::fetch;
 use super::{stale, stored};
 use crate::http::asked::{Asked, pattern};
-use crate::http::error::HttpError;
+use crate::http::error::{HttpError, marked};
 use crate::http::events::{Events, Feed, respond};
 use crate::session::ClientSession;
 
@@ -141,7 +141,7 @@ async fn follow(
         replay.set_stale(is_stale);
     }
     replay.put(messages, &page).inspect_err(log_refusal)?;
-    Ok(stale::marked(respond(replay), is_stale))
+    Ok(marked(respond(replay), is_stale))
 }
 
 struct Replay {

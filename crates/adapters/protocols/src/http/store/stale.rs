@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use axum::http::HeaderValue;
 use axum::response::Response;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -10,7 +9,7 @@ use serde_json::Value;
 use sinew_replica::serve::StoreClient;
 use sinew_wire::stream::StreamInfo;
 
-use crate::http::error::{HttpError, ok};
+use crate::http::error::{HttpError, marked, ok};
 use crate::http::parameters::Parameters;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -32,13 +31,6 @@ pub(super) fn listing(mut body: Value, is_stale: bool) -> Response {
         body["stale"] = true.into();
     }
     marked(ok(&body), is_stale)
-}
-
-pub(super) fn marked(mut response: Response, is_stale: bool) -> Response {
-    if is_stale {
-        response.headers_mut().insert("sinew-stale", HeaderValue::from_static("true"));
-    }
-    response
 }
 
 /// Resolves to the new value when `is_stale` no longer holds. A fetch cannot tell a quiet stream from a replica that is

@@ -2,9 +2,11 @@
 //! pub/sub, discovery and the pool.
 
 mod events;
+mod pause;
 mod publishing;
 mod snapshots;
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -91,6 +93,10 @@ pub(crate) struct Driver {
     /// Whether members have come or gone since the knowledge was last reviewed.
     is_review_due: bool,
     absence: Absence,
+    /// From a time at which this task has run, until it counts as paused. `None` while this node has no members.
+    trusted: Option<Range<Instant>>,
+    /// The beginning of a pause after which this node has not caught up yet.
+    paused_since: Option<Instant>,
     /// Whether this node's record says that its link is thin.
     is_thin: bool,
     /// Gathered from one batch of the membership's events.
@@ -124,6 +130,8 @@ impl Driver {
             on_first_member: Some(on_first_member),
             is_review_due: true,
             absence: Absence::default(),
+            trusted: None,
+            paused_since: None,
             is_thin: false,
             overlooked: Overlooked::default(),
             requests: JoinSet::new(),
@@ -153,6 +161,7 @@ impl Driver {
             self.perform();
             self.snapshot();
             self.review_absence();
+            self.review_pause();
             tokio::select! {
                 () = stop.cancelled() => break,
                 event = events.recv(), if !overlay_ended => match event {
@@ -193,6 +202,7 @@ impl Driver {
             }
             tokio::task::consume_budget().await;
         }
+        self.trust(None);
         for member in self.context.members.list() {
             self.down(member.peer, None);
         }
@@ -468,6 +478,7 @@ impl Driver {
         if has_slept {
             // If the others have declared this node down, it misses their messages until it has heard of that.
             self.absence.note_cut_off(Instant::now());
+            self.begin_recheck(Instant::now());
         }
 
         let longest_silence = self.context.config.membership.suspicion;

@@ -105,7 +105,7 @@ impl Hub {
                 next,
                 confirm_flush(contact, now),
                 contact.held.advance(&contact.outbox.flight, is_missing, last_flush, released, now),
-                contact.outbox.advance_listing(now),
+                contact.outbox.advance_listing(&self.persistence.history, now),
                 contact.outbox.advance(&read, now),
             ];
             next = deadlines.into_iter().flatten().min();
@@ -124,6 +124,7 @@ impl Hub {
         let sums = &self.persistence.sums;
         let Spread { comparisons, members, catch_up, wanted, is_closing, .. } = spread;
 
+        let mut confirmed = Vec::new();
         comparisons.retain(|comparison| {
             let (by, with_recent) = (comparison.remote.node(), comparison.with_recent);
             let is_member = members.get(&by).is_some_and(|member| member.number == comparison.remote.number);
@@ -134,6 +135,9 @@ impl Hub {
             let is_finished = comparison.review(&lacks);
             if is_finished && with_recent {
                 catch_up.repaired(by);
+            }
+            if is_finished && self.persistence.lacking.is_empty() {
+                confirmed.extend(comparison.confirmation().map(|notes| (by, notes)));
             }
             !is_finished
         });
@@ -151,7 +155,7 @@ impl Hub {
             }
         }
 
-        for (peer, notes) in comparisons.requests(sums, &lacks, wanted, now) {
+        for (peer, notes) in confirmed.into_iter().chain(comparisons.requests(sums, &lacks, wanted, now)) {
             if let Some(contact) = spread.contact_of(peer, now) {
                 contact.outbox.flight.send_notes(&notes, now);
             }

@@ -85,6 +85,10 @@ pub(super) struct Comparison {
     ask_again_at: Instant,
     /// The bytes that the neighbour has lately sent in [`BATCH_TIME`].
     pace: usize,
+    /// The number of the last request for a page.
+    last_request: u64,
+    /// Whether a page has had a value that is left to a later time.
+    pub(super) has_skipped: bool,
     had_newer: bool,
     has_fetched: bool,
     is_silent: bool,
@@ -105,6 +109,8 @@ impl Comparison {
             asked_bytes: 0,
             ask_again_at: now,
             pace: LEAST_BATCH_BYTES,
+            last_request: 0,
+            has_skipped: false,
             had_newer: false,
             has_fetched: false,
             is_silent: false,
@@ -153,6 +159,15 @@ impl Comparison {
             self.newer.pop_front();
         }
         self.next.is_none() && self.newer.is_empty() && !self.wanted.iter().any(|(topic, stamp)| lacks(topic, *stamp))
+    }
+
+    /// The note that tells the neighbour that this node has its values, after a [review](Self::review) has shown that.
+    pub(super) fn confirmation(&self) -> Option<BytesMut> {
+        (!self.has_skipped && self.remote.is_current_release()).then(|| {
+            let mut notes = BytesMut::new();
+            Note::Compared(self.last_request).encode(&mut notes);
+            notes
+        })
     }
 
     /// Takes the page that it [awaits](Self::awaits_page).
@@ -241,6 +256,7 @@ impl Comparison {
 
     fn ask_for_page(&mut self, asker: &mut Asker<'_>) {
         *asker.last_number += 1;
+        self.last_request = *asker.last_number;
         (self.awaits, self.asked, self.asked_bytes) = (Awaits::Page(*asker.last_number), asker.now, self.pace);
         self.repeat_page(*asker.last_number, asker);
     }

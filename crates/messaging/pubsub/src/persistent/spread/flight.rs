@@ -168,9 +168,9 @@ impl Flight {
     }
 
     /// Sends a page of stamps as a batch. It needs no room, because the other node asks for one page at a time.
-    pub(super) fn send_stamps(&self, page: &Note<'_>, now: Instant) {
+    pub(super) fn send_stamps<'a>(&self, page: impl Iterator<Item = Note<'a>>, now: Instant) {
         let mut notes = BytesMut::new();
-        page.encode(&mut notes);
+        page.for_each(|note| note.encode(&mut notes));
         self.send(&notes, Contents { own_updates: 0, stamp_pages: 1 }, BATCHES, Priority::Background, now);
     }
 

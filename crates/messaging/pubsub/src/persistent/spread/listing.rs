@@ -7,6 +7,7 @@ use sinew_wire::stamps::{StampWriter, Stamped};
 
 use super::flight::Flight;
 use crate::persistent::digest::{Differences, PAGES_PER_TURN};
+use crate::persistent::history::History;
 
 #[derive(Debug)]
 pub(super) struct Listing {
@@ -21,16 +22,16 @@ impl Listing {
     }
 
     /// Searches for a while. Once the page is sent, this returns its bytes.
-    pub(super) fn advance(&mut self, flight: &Flight, now: Instant) -> Option<usize> {
+    pub(super) fn advance(&mut self, flight: &Flight, history: &History, now: Instant) -> Option<usize> {
         for _ in 0..PAGES_PER_TURN {
             let Some((walk, values)) = self.differences.walk().zip(self.differences.next()) else {
-                return Some(self.send(None, flight, now));
+                return Some(self.send(None, flight, history, now));
             };
 
             for value in &values {
                 let topic = value.topic();
                 if self.stamps.as_bytes().len() >= flight.batch_bytes() {
-                    return Some(self.send(Some(Place { walk, topic }), flight, now));
+                    return Some(self.send(Some(Place { walk, topic }), flight, history, now));
                 }
                 self.stamps.push(Stamped { topic, stamp: value.stamp(), record_len: value.encoded().len() as u32 });
             }
@@ -38,13 +39,15 @@ impl Listing {
         None
     }
 
-    fn send(&self, next: Option<Place<'_>>, flight: &Flight, now: Instant) -> usize {
+    fn send(&self, next: Option<Place<'_>>, flight: &Flight, history: &History, now: Instant) -> usize {
         let list = self.stamps.as_bytes();
         let page = Note::Stamps { number: self.number, next, list };
         if list.is_empty() {
             flight.send_note(&page, now);
         } else {
-            flight.send_stamps(&page, now);
+            let remote = &flight.remote;
+            let shared = remote.is_current_release().then(|| Note::Shared(history.shared_with(remote.node())));
+            flight.send_stamps(shared.into_iter().chain([page]), now);
         }
         list.len()
     }

@@ -11,6 +11,7 @@ use sinew_wire::spread::{Cause, Note};
 use super::flight::Flight;
 use super::listing::Listing;
 use crate::persistent::digest::Differences;
+use crate::persistent::history::History;
 use crate::retained::value::Value;
 
 /// A larger value is offered first, because the node may get it from several neighbours.
@@ -134,8 +135,8 @@ impl Outbox {
     }
 
     /// Goes on with the page of stamps, ahead of all that is due. Returns when to call this again.
-    pub(super) fn advance_listing(&mut self, now: Instant) -> Option<Instant> {
-        let Some(bytes) = self.listing.as_mut()?.advance(&self.flight, now) else { return Some(now) };
+    pub(super) fn advance_listing(&mut self, history: &History, now: Instant) -> Option<Instant> {
+        let Some(bytes) = self.listing.as_mut()?.advance(&self.flight, history, now) else { return Some(now) };
         self.repair_bytes += bytes as u64;
         self.listing = None;
         None

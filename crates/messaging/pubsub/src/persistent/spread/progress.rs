@@ -1,12 +1,15 @@
-//! Whether this node has caught up with the persistent values of its realm. Only views of retained values ask.
+//! Whether this node has caught up with the persistent values of its realm. Only those who read them ask.
 //!
 //! A neighbour offers a repair only if it has values, so silence proves nothing. While a view is open, this node
 //! therefore asks each new neighbour for a repair itself.
 
 use std::time::{Duration, Instant};
 
-use sinew_core::Progress;
+use sinew_connection::{clock, sleep_until};
+use sinew_core::{Completeness, Progress};
+use sinew_topic::Pattern;
 use sinew_wire::PeerId;
+use tokio::sync::watch;
 
 use super::comparisons::Offered;
 use super::state::{Spread, is_gone};
@@ -21,6 +24,28 @@ impl PubSub {
     pub fn set_cut_off(&self, is_cut_off: bool) {
         if std::mem::replace(&mut self.0.spread.lock().is_cut_off, is_cut_off) != is_cut_off {
             self.doubt_retained();
+        }
+    }
+
+    /// After this time, and until the next call, this node counts as paused, and so as cut off.
+    pub fn trust_retained_until(&self, until: Option<Instant>) {
+        self.0.spread.lock().trusted_until = until;
+    }
+
+    /// Whether this node has the current retained values of a pattern. While it is catching up, this waits for as long
+    /// as a new view would. Cancel safe.
+    pub async fn are_retained_current(&self, pattern: &Pattern) -> bool {
+        let mut progress = self.0.watch_progress(&mut self.0.spread.lock(), clock::now());
+        let mut completeness = Completeness::default();
+
+        loop {
+            if let Some(is_complete) = completeness.update(*progress.borrow_and_update(), clock::now()) {
+                return is_complete && !self.0.persistence.lacking.concern(pattern);
+            }
+            tokio::select! {
+                _ = progress.changed() => {}
+                () = sleep_until(completeness.deadline()) => {}
+            }
         }
     }
 
@@ -40,6 +65,10 @@ impl PubSub {
 }
 
 impl Spread {
+    fn is_out_of_touch(&self, now: Instant) -> bool {
+        self.is_cut_off || self.trusted_until.is_some_and(|until| until < now)
+    }
+
     /// Returns whether any neighbour has yet to show that it has nothing newer.
     fn ask_for_repairs(&mut self) -> bool {
         let mut is_uncompared = false;
@@ -58,6 +87,21 @@ impl Spread {
 }
 
 impl Hub {
+    /// Whether this node knows without asking that its persistent values may be out of date.
+    pub(crate) fn doubts_retained(&self, now: Instant) -> bool {
+        let mut spread = self.spread.lock();
+        spread.review_catch_up();
+        spread.is_out_of_touch(now) || spread.catch_up.is_long(now)
+    }
+
+    /// While the result exists, this node compares its values with each new neighbour.
+    pub(crate) fn watch_progress(&self, spread: &mut Spread, now: Instant) -> watch::Receiver<Progress> {
+        let progress = spread.progress.subscribe();
+        self.review_progress(spread, now);
+        spread.wake();
+        progress
+    }
+
     /// Updates [`Spread::progress`], and queues the repairs that it depends on. Returns when to call it again.
     pub(crate) fn review_progress(&self, spread: &mut Spread, now: Instant) -> Option<Instant> {
         if spread.progress.receiver_count() == 0 {
@@ -75,7 +119,7 @@ impl Hub {
             spread.neighbours.is_empty() && self.nodes.read().values().any(|remote| !is_gone(remote));
 
         let is_settling = is_receiving && !was_complete;
-        let progress = if spread.is_cut_off {
+        let progress = if spread.is_out_of_touch(now) {
             Progress::Incomplete
         } else if self.realm.interest() != RealmInterest::Known || is_uncompared || lacks_neighbours || is_settling {
             Progress::Waiting

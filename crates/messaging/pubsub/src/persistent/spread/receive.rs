@@ -3,11 +3,12 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use bytes::BytesMut;
 use sinew_core::Progress;
 use sinew_topic::Topic;
-use sinew_wire::entry::Entries;
-use sinew_wire::retained::{Record, Stamp};
-use sinew_wire::spread::{Cause, Note, Place};
+use sinew_wire::entry::{self, Entries};
+use sinew_wire::retained::{self, Record, Stamp};
+use sinew_wire::spread::{Cause, Note, Place, Shared};
 use sinew_wire::stamps::{StampReader, Stamped};
 use sinew_wire::{PeerId, Refusal};
 
@@ -15,10 +16,10 @@ use super::comparison::Newer;
 use super::comparisons::Offered;
 use super::held::Version;
 use super::outbox::Reason;
-use super::state::{Spread, is_gone};
+use super::state::is_gone;
 use crate::hub::Hub;
 use crate::node::Remote;
-use crate::persistent::digest::{Differences, Digest};
+use crate::persistent::digest::Differences;
 use crate::persistent::merge::{Source, checked_topic};
 use crate::retained::value::{Value, wall_clock};
 
@@ -27,6 +28,9 @@ const REPAIR_ONWARD_AFTER: Duration = Duration::from_millis(250);
 
 /// The memory charged for a version that is held back, on top of its value.
 const HELD_BYTES: usize = 512;
+
+/// The most bytes of [`Note::Forgotten`] for one page of stamps. The next comparison finds the remaining values.
+const FORGOTTEN_BYTES: usize = 128 << 10;
 
 impl Hub {
     /// Handles the notes in a forwarded run. `is_blocked` says that earlier messages of that node are not delivered yet.
@@ -43,7 +47,7 @@ impl Hub {
         }
 
         for (_, entry) in Entries::new(entries) {
-            let mut notes = entry.payload;
+            let (mut notes, mut shared) = (entry.payload, Shared::default());
             while !notes.is_empty() {
                 match Note::decode(&mut notes)? {
                     Note::Value(cause, record) => self.receive_value(cause, &record, remote.node(), now)?,
@@ -52,8 +56,10 @@ impl Hub {
                         self.receive_version(&Version { topic, stamp, cause, from: remote.node(), value: None }, now);
                     }
                     Note::Stamps { number, next, list } => {
-                        self.receive_stamps(number, next, list, remote.node(), now)?
+                        self.receive_stamps(number, next, (list, shared), remote, now)?
                     }
+                    Note::Shared(with_this_node) => shared = with_this_node,
+                    Note::Forgotten(stamp, topic) => self.delete_forgotten(&checked_topic(topic)?, stamp, now),
                     // This node will ask again.
                     Note::Flushed(_) if is_blocked => {}
                     note => self.receive_request(&note, remote, now)?,
@@ -64,19 +70,28 @@ impl Hub {
     }
 
     fn receive_request(&self, note: &Note<'_>, remote: &Arc<Remote>, now: Instant) -> Result<(), Refusal> {
+        let history = &self.persistence.history;
         let mut spread = self.spread.lock();
         match *note {
             Note::Want(cause, topic) => {
                 spread.contact(remote, now).outbox.add(&checked_topic(topic)?, Reason::Wanted(cause));
             }
             Note::Compare { with_recent, sum } => {
+                history.offered(remote.node(), || sum == self.persistence.sums.total());
                 if sum == self.persistence.sums.total() {
                     spread.catch_up.found_equal(remote.node());
                 }
                 spread.comparisons.add(Offered { by: remote.node(), sum: Some(sum), with_recent });
             }
             Note::List { number, with_recent, from, sums } => {
-                let mut differences = self.differences(&spread, sums, with_recent);
+                let min_age = if with_recent { Duration::ZERO } else { spread.transit_time() };
+                if from == Place::START {
+                    history.begin_comparison(remote.node(), number, min_age);
+                } else {
+                    history.continue_comparison(remote.node(), number);
+                }
+
+                let mut differences = Differences::new(&spread.tables, &self.persistence.sums.digest(), sums, min_age);
                 differences.skip_to(from);
                 spread.contact(remote, now).outbox.list(number, differences);
             }
@@ -87,40 +102,71 @@ impl Hub {
             Note::Flushed(number) => spread.contact(remote, now).held.flushed(number),
             Note::HandOver => spread.take_over(remote, now),
             Note::TakenOver => spread.end_hand_over(),
-            Note::Value(..) | Note::Offer(..) | Note::Stamps { .. } => {}
+            Note::Compared(number) => history.end_comparison(remote.node(), number),
+            Note::Value(..) | Note::Offer(..) | Note::Stamps { .. } | Note::Shared(_) | Note::Forgotten(..) => {}
         }
 
         spread.work.notify_one();
         Ok(())
     }
 
-    fn differences(&self, spread: &Spread, theirs: &Digest, with_recent: bool) -> Differences {
-        let min_age = if with_recent { Duration::ZERO } else { spread.transit_time() };
-        Differences::new(&spread.tables, &self.persistence.sums.digest(), theirs, min_age)
-    }
-
     fn receive_stamps(
         &self,
         number: u64,
         next: Option<Place<'_>>,
-        list: &[u8],
-        from: PeerId,
+        (list, shared): (&[u8], Shared),
+        remote: &Arc<Remote>,
         now: Instant,
     ) -> Result<(), Refusal> {
-        let (mut stamps, mut newer) = (StampReader::new(list), Vec::new());
+        let from = remote.node();
+        let (mut stamps, mut newer, mut forgotten) = (StampReader::new(list), Vec::new(), BytesMut::new());
+        let mut has_skipped = false;
+
         while let Some(Stamped { topic, stamp, record_len }) = stamps.read()? {
             let offer = Version { topic: checked_topic(topic)?, stamp, cause: Cause::Repair, from, value: None };
-            if self.lacks(&offer.topic, stamp) && !self.hold_back(&offer, now) {
+            if !self.lacks(&offer.topic, stamp) {
+                continue;
+            }
+
+            if remote.is_current_release() && self.has_deleted(&offer, shared) {
+                let may_be_value = record_len as usize > retained::FIXED_LEN + topic.len() + entry::FIXED_LEN;
+                if may_be_value && forgotten.len() < FORGOTTEN_BYTES {
+                    Note::Forgotten(stamp, topic).encode(&mut forgotten);
+                }
+            } else if self.hold_back(&offer, now) {
+                has_skipped = true;
+            } else {
                 newer.push(Newer { topic: offer.topic, stamp, bytes: record_len as usize });
             }
         }
 
         let mut spread = self.spread.lock();
+        if !forgotten.is_empty() {
+            spread.contact(remote, now).outbox.flight.send_notes(&forgotten, now);
+        }
         if let Some(comparison) = spread.comparisons.with(from).filter(|comparison| comparison.awaits_page(number)) {
+            comparison.has_skipped |= has_skipped;
             comparison.take_page(newer, next, list.len(), now);
             spread.wake();
         }
         Ok(())
+    }
+
+    /// Whether this node has had that version, and has forgotten its deletion.
+    fn has_deleted(&self, offer: &Version, shared: Shared) -> bool {
+        self.persistence.history.has_deleted(offer.stamp, self.shared.node.get().copied(), shared)
+            && self.last_update(&offer.topic).is_none()
+    }
+
+    /// Deletes a value that another node has deleted long ago. The deletion spreads by repair, and loses to any update.
+    fn delete_forgotten(&self, topic: &Topic, stamp: Stamp, now: Instant) {
+        let Some(value) = self.last_update(topic).filter(|last| last.stamp() == stamp && !last.is_deletion()) else {
+            return;
+        };
+
+        let stamp = Stamp { time: stamp.time.saturating_add(1), ..stamp };
+        let deletion = Record { stamp, expires: 0, entry: &[0; entry::FIXED_LEN], ..value.record() };
+        self.merge(topic, &Value::from_record(&deletion, now), Source::Repair, now);
     }
 
     fn receive_value(&self, cause: Cause, record: &Record<'_>, from: PeerId, now: Instant) -> Result<(), Refusal> {
@@ -162,9 +208,13 @@ impl Hub {
         spread.wanted.answered(value, now)?.next
     }
 
-    fn lacks(&self, topic: &Topic, stamp: Stamp) -> bool {
+    fn last_update(&self, topic: &Topic) -> Option<Value> {
         let state = self.shards[self.shard_index(topic.as_str())].state.lock();
-        state.persistent.values.get(topic.as_str().as_bytes()).is_none_or(|last| last.stamp() < stamp)
+        state.persistent.values.get(topic.as_str().as_bytes())
+    }
+
+    fn lacks(&self, topic: &Topic, stamp: Stamp) -> bool {
+        self.last_update(topic).is_none_or(|last| last.stamp() < stamp)
     }
 
     /// Returns `false` if no message for a subscriber of this node can be behind this version.

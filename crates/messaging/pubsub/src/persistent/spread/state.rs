@@ -65,6 +65,8 @@ pub(crate) struct Spread {
     /// Whether this node has caught up. Each view of retained values has a receiver.
     pub(crate) progress: watch::Sender<Progress>,
     pub(super) is_cut_off: bool,
+    /// See [`PubSub::trust_retained_until`](crate::PubSub::trust_retained_until).
+    pub(super) trusted_until: Option<Instant>,
     pub(super) catch_up: CatchUp,
 }
 
@@ -126,6 +128,7 @@ impl Spread {
             storing: 0,
             progress: watch::Sender::default(),
             is_cut_off: false,
+            trusted_until: None,
             catch_up: CatchUp::default(),
         }
     }

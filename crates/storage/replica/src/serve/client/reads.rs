@@ -51,23 +51,31 @@ impl StoreClient {
 
     /// The current value of a key.
     pub async fn get(&self, topic: &str) -> Result<Option<StoredMessage>, Rejection> {
+        Ok(self.read_key(topic).await?.0)
+    }
+
+    /// The current value of a key, and whether its bucket is a copy.
+    async fn read_key(&self, topic: &str) -> Result<(Option<StoredMessage>, bool), Rejection> {
         match self.ask(Request::Get { topic: topic.to_owned(), stale: false }).await {
-            Err(Rejection::NoLog | Rejection::NoStreamFor(_)) => Ok(None),
-            answer => Ok(found(answer)?.messages.pop()),
+            Err(Rejection::NoLog | Rejection::NoStreamFor(_)) => Ok((None, false)),
+            answer => found(answer).map(|mut found| (found.messages.pop(), found.page.is_of_copy())),
         }
     }
 
-    /// The current value of a key, and the incarnation of its bucket.
-    pub async fn get_with_incarnation(&self, topic: &str) -> Result<Option<(StoredMessage, Incarnation)>, Rejection> {
+    /// The current value of a key with the incarnation of its bucket, and whether that bucket is a copy.
+    pub async fn get_with_incarnation(
+        &self,
+        topic: &str,
+    ) -> Result<(Option<(StoredMessage, Incarnation)>, bool), Rejection> {
         self.caller.gate().read(topic)?;
 
         // The get brings this node's replica up to date, so looking there before and after saves a trip to the leader.
         let is_local = self.caller.context.local.has_replica();
         loop {
             let before = self.ask_incarnation(topic, is_local).await?;
-            let Some(value) = self.get(topic).await? else { return Ok(None) };
-            if !is_local || self.ask_incarnation(topic, true).await? == before {
-                return Ok(Some((value, before)));
+            let (value, is_copy) = self.read_key(topic).await?;
+            if value.is_none() || !is_local || self.ask_incarnation(topic, true).await? == before {
+                return Ok((value.map(|value| (value, before)), is_copy));
             }
         }
     }

@@ -56,11 +56,12 @@ impl StoreClient {
 
     /// Whether the readers of a stream may be out of date: without a leader, or on a copy that is stalled or far behind.
     pub async fn is_stale(&self, stream: &StreamInfo) -> bool {
-        if stream.is_stale {
-            return true;
-        }
+        stream.is_stale || self.is_lagging(&stream.config.name).await
+    }
 
-        match self.clone().with_patience(LEADER_WAIT).copy_health(&stream.config.name).await {
+    /// Whether a stream is a copy that is stalled or far behind, or may be one.
+    pub async fn is_lagging(&self, name: &str) -> bool {
+        match self.clone().with_patience(LEADER_WAIT).copy_health(name).await {
             Ok(health) => matches!(health, Some(CopyHealth { is_to_hub: false, problem: Some(_), .. })),
             Err(_unknown) => true,
         }
