@@ -28,7 +28,7 @@ def test_a_node_that_is_cut_off_marks_its_retained_values_and_its_services(nodes
         return int(sinew(near.home, "svc", "load", "--admin", near.ready["admin"], check=False).returncode)
 
     def headers() -> Any:
-        return json.loads(near.sinew("sub", "limit", "--last", "--count=1", "--stale", "--json").stdout).get("headers")
+        return json.loads(near.sinew("sub", "limit", "--last", "--count=1", "--stale", "--json").stdout)["headers"]
 
     far.sinew("pub", "limit", "80", "--retain")
     with far.running("serve", "echo", "--echo"):
@@ -36,7 +36,7 @@ def test_a_node_that_is_cut_off_marks_its_retained_values_and_its_services(nodes
         wait_until(lambda: curl(near, "/last/limit").status == 200, "the value has arrived")
         wait_until(lambda: not any(is_marked(near, path) for path in paths), "nothing is marked")
         assert [codes(near, line) for line in commands] == [[0, 0]] * 3
-        assert (load(), headers()) == (0, None)
+        assert (load(), headers()) == (0, {})
 
         far.pause()
         wait_until(lambda: is_marked(near, "/services") and is_marked(near, "/last/limit"), "the node is missed")
