@@ -37,11 +37,12 @@ def job_info(row: Any) -> JobInfo:
 
 
 def schedule_info(row: Any) -> ScheduleInfo:
-    name, topic, every_ms, cron, time_zone, next_ms, payload, owner, owner_known, paused = row
+    name, topic, every_ms, cron, time_zone, next_ms, payload, owner, owner_known, pause_reason = row
+    paused = pause_reason is not None
     every = every_ms and every_ms / 1000
     # The very end of that year would overflow in any time zone east of UTC.
     due = datetime(9999, 1, 1, tzinfo=UTC) if paused else _time(next_ms)
-    return ScheduleInfo(name, topic, every, cron, time_zone, due, payload, owner, owner_known, paused)
+    return ScheduleInfo(name, topic, every, cron, time_zone, due, payload, owner, owner_known, paused, pause_reason)
 
 
 def object_info(row: Any) -> ObjectInfo:

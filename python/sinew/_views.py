@@ -25,7 +25,8 @@ E = TypeVar("E")
 class View(Closing, Generic[E]):
     """Entries that stay up to date in the background, also across reconnects and while nobody reads the changes.
 
-    After it or its client is closed, the entries stay readable, and the view is incomplete.
+    After it or its client is closed, the entries stay readable, and the view is incomplete. If the client loses the
+    permission for the view or is revoked, the view is emptied.
     """
 
     def __init__(self, session: Session, name: str, native: _native.View, convert: Callable[[Any], E]) -> None:

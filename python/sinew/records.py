@@ -395,7 +395,9 @@ class ScheduleInfo:
     owner_known: bool = False
     """True in every listing."""
     paused: bool = False
-    """Whether it adds nothing, because its owner was revoked. `next` is then in the year 9999."""
+    """Whether it adds nothing, because its owner was revoked or lacks a permission. `next` is then in the year 9999."""
+    pause_reason: str | None = None
+    """Why it is paused."""
 
 
 @dataclass(frozen=True)

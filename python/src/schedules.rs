@@ -35,10 +35,10 @@ pub(crate) fn list_schedules(stream: &Stream) -> PyResult<Operation> {
     let stream = stream.filtered(Vec::new())?;
     Operation::new(async move {
         let rows = stream.schedules().await?.into_iter().map(|schedule| {
-            let paused = schedule.is_paused();
+            let pause = schedule.pause_reason().map(str::to_owned);
             let ScheduleInfo { name, topic, every_ms, cron, time_zone, next_ms, payload, owner, owner_known, .. } =
                 schedule;
-            (name, topic, every_ms, cron, time_zone, next_ms, payload.map(Bytes::from), owner, owner_known, paused)
+            (name, topic, every_ms, cron, time_zone, next_ms, payload.map(Bytes::from), owner, owner_known, pause)
         });
         Ok(value(rows.collect::<Vec<_>>()))
     })

@@ -263,6 +263,60 @@ def test_the_node_adds_the_login_and_a_revoked_client_leaves(secured: str) -> No
         ann.close()
 
 
+def test_a_view_shows_nothing_that_its_client_may_no_longer_see(secured: str) -> None:
+    rights = ["--subscribe", "config.>", "--call", "rooms.>"]
+    command("grant", "admin", "--everything", "--yes")
+    names = ("narrowed", "revoked")
+    for name in names:
+        command("grant", name, *rights)
+
+    with sinew.blocking.connect(identity="admin.id") as admin, contextlib.ExitStack() as stack:
+        admin.announce("rooms.ann")
+        for topic in ("config.public", "config.secret"):
+            admin.publish_reported(topic, 1, retain=True)
+
+        stack.enter_context(contextlib.suppress(sinew.Error))
+        clients = [stack.enter_context(sinew.blocking.connect(identity=f"{name}.id")) for name in names]
+        values = [client.retained("config.>") for client in clients]
+        rooms = [client.presence("rooms.") for client in clients]
+
+        def sizes() -> list[int]:
+            return [len(view) for view in (*values, *rooms)]
+
+        assert sizes() == [2, 2, 1, 1]
+        command("grant", "narrowed", *rights, "--deny", "subscribe=config.secret", "--yes")
+        wait_until(lambda: sizes() == [1, 2, 1, 1])
+        command("grant", "narrowed", "--publish", "elsewhere", "--yes")
+        command("revoke", "revoked", "--yes")
+        wait_until(lambda: sizes() == [0, 0, 0, 0])
+
+        assert next_name(rooms[0]) == ("removed", "rooms.ann")
+        with pytest.raises(sinew.Denied):
+            rooms[0].next(PATIENCE)
+
+
+def test_a_runner_waits_for_a_lost_permission(secured: str, caplog: pytest.LogCaptureFixture) -> None:
+    rights = ["--consume", "mail.workers", "--read", "$queue.mail.>"]
+    command("grant", "admin", "--everything", "--yes")
+    command("grant", "worker", *rights)
+    done: list[str] = []
+
+    def send(address: str) -> None:
+        done.append(address)
+
+    with sinew.blocking.connect(identity="admin.id") as admin, sinew.blocking.connect(identity="worker.id") as worker:
+        mail = admin.queue("mail")
+        mail.push("ann")
+        with worker.queue("mail").runner(send):
+            wait_until(lambda: done == ["ann"] and not mail.jobs())
+            command("grant", "worker", "--publish", "elsewhere", "--yes")
+            wait_until(lambda: "waits for its permission" in caplog.text)
+
+            mail.push("bob")
+            command("grant", "worker", *rights, "--yes")
+            wait_until(lambda: done == ["ann", "bob"])
+
+
 def test_a_revoked_client_leaves_before_one_that_has_crashed_earlier(secured: str, start: Any) -> None:
     for name in ("ann", "bob"):
         command("grant", name, "--serve", "rooms.>")

@@ -11,7 +11,7 @@ import { yardWithoutOneNode } from './yard.js';
 const ORDER = [
   ...['login', 'unheard', 'payloads', 'failingProvider', 'call', 'views', 'announcements', 'schema', 'pool', 'deadLetters', 'jobsAndObjects', 'key', 'stream', 'disconnect', 'withoutPermission', 'everyPage'],
   ...['keyHeaders', 'keyExpiry', 'uneditableKeys', 'longHistory', 'removedBucket'],
-  ...['axisLabels', 'listeners', 'otherTopic', 'oldFailures', 'instances', 'queueOnPhone', 'longTables', 'readOnly', 'lostLogin'],
+  ...['axisLabels', 'listeners', 'otherTopic', 'oldFailures', 'instances', 'queueOnPhone', 'longTables', 'readOnly', 'lostLogin', 'lostPermission'],
   ...['pausedEvents', 'missingInConsole', 'missingNode', 'lostNodes'],
 ];
 

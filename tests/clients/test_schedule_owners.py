@@ -1,6 +1,7 @@
 """A schedule belongs to the login that has set it: a revocation pauses it, and its ticks count against that login's quota."""
 
 import json
+import re
 import socket
 import ssl
 import threading
@@ -111,6 +112,43 @@ def test_a_revocation_pauses_a_schedule_until_another_login_sets_it(nodes: Nodes
     said = node.sinew("queue", "schedule", "q", "monthly", "--every=1h", "--realm=plant").stderr.decode()
     assert "belonged to contractor, and now has no owner" in said
     assert 'had set the payload "monthly"' in said
+
+
+def test_a_schedule_pauses_while_its_owner_lacks_the_permission_or_the_line(nodes: Nodes) -> None:
+    node = start(nodes)
+    schedule(node, "clock", f"--identity={node.home}/admin.id")
+    contractor = grant(node, "contractor")
+    schedule(node, "payout", contractor)
+    schedule(node, "monthly", contractor, every="30d")
+    before = {row["name"]: row["next"] for row in admin(node, "queue", "schedules")}
+
+    def reasons() -> set[str | None]:
+        return {row.get("pause_reason") for row in admin(node, "queue", "schedules") if row["name"] != "clock"}
+
+    def apply(text: str) -> None:
+        (node.home / "list").write_text(text)
+        sinew(node.home, "acl", "apply", node.home / "list", "--yes")
+
+    for pattern, replacement, reason in [
+        (r"\$queue\.q\.>", "elsewhere", "its owner may not publish to $queue.q.5"),
+        (r"clients\.contractor.*\n", "", "the access list has no line that admits its owner"),
+    ]:
+        apply(re.sub(pattern, replacement, sinew(node.home, "acl").stdout.decode()))
+        assert reasons() == {reason}
+        wait_for_finding(node, "warning", "1 schedule of q is paused")
+        assert added_during_two_ticks(node, "payout", "clock") == 0
+
+        sinew(node.home, "acl", "undo", "--yes")
+        assert reasons() == {None}
+        wait_until(lambda: added_during_two_ticks(node, "payout", "clock"), "it has resumed")
+
+    assert before["monthly"] in [row["next"] for row in admin(node, "queue", "schedules")], "it has missed no tick"
+
+    # Another login takes it over, with the same interval.
+    sinew(node.home, "grant", "contractor", "--publish=elsewhere", "--yes")
+    wait_until(lambda: node.metric("sinew_stream_schedules_paused") == 1, "the leader has paused it")
+    schedule(node, "payout", grant(node, "clerk"))
+    assert added_during_two_ticks(node, "payout", "clock") > 0
 
 
 def test_a_login_stays_the_owner_when_its_password_changes(nodes: Nodes) -> None:

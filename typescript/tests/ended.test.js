@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { announce, disconnect, presence, retained, start } from 'sinew';
-import { bucket } from 'sinew/store';
+import { bucket, queue } from 'sinew/store';
 import { open, relay, sinew, take, until } from './nodes.js';
 import { node, password } from './secured.js';
 
@@ -106,10 +106,28 @@ test("a new deny removes its keys from a bucket's view", async (t) => {
   await until(() => !view.get().has('purged'));
 
   await grant('narrow', ...rights, '--deny', 'read=$kv.narrow.secret');
-  const realTime = performance.now.bind(performance);
-  performance.now = () => realTime() + 60_000;
-  t.after(() => delete performance.now);
-
   await until(() => !view.get().has('secret'));
   assert.deepEqual([...view.get().keys()], ['public']);
+});
+
+test('a worker waits for a lost permission, and ends when its login is revoked', async (t) => {
+  const mail = queue(open(t, node, { user: 'backend', password }), 'mail');
+  await mail.push('ann');
+
+  const rights = ['--consume', 'mail.workers', '--read', '$queue.mail.>'];
+  const [done, warnings] = [[], []];
+  const token = await grant('postman', '--secret', ...rights);
+  const client = open(t, node, { token, onWarning: (warning) => warnings.push(warning.message) });
+  const running = queue(client, 'mail').run((job) => void done.push(job.text));
+  const ended = assert.rejects(running, { code: 'denied' });
+  await until(() => done.length > 0);
+
+  await grant('postman', '--publish', 'elsewhere');
+  await until(() => warnings.some((text) => text.includes('waits for its permission')));
+  await mail.push('bob');
+  await grant('postman', ...rights);
+  await until(() => done.includes('bob'));
+
+  await sinew('revoke', 'postman', '--yes');
+  await ended;
 });

@@ -58,7 +58,7 @@ pub(crate) enum StreamCommand {
         #[command(flatten)]
         settings: StreamSettings,
     },
-    /// Remove a stream, bucket or queue with all its messages
+    /// Remove a stream, bucket or queue with all its messages and dead letters
     #[command(alias = "remove")]
     Rm {
         /// Its name

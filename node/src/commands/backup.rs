@@ -12,6 +12,7 @@ use serde_json::json;
 use sinew_client::streams::{Rejection, StreamError};
 use sinew_client::{Address, Client, Reconnect};
 use sinew_node::{BACKUP_SOCKET_NAME, SOCKET_NAME};
+use sinew_replica::serve::prune_backup;
 use sinew_replica::{BackupHead, ListVersion, receive_backup, store_directory};
 use sinew_store::{Backup, Directory, Disk, FileSystem, ReadOnly};
 use tempfile::TempDir;
@@ -94,8 +95,8 @@ async fn copy(host: &HostFlags, dir: &Path, common: &Common, output: Output) -> 
     }
 
     let head = ask_leader(data_dir, host, common).await;
-    let backup = sinew_store::backup(&from, &store_directory(dir))
-        .with_context(|| format!("cannot back up {} to {}", from.display(), dir.display()))?;
+    let backup =
+        copy_files(&from, dir).with_context(|| format!("cannot back up {} to {}", from.display(), dir.display()))?;
 
     // The list in the directory may be behind the leader's, or the other way round.
     let of_leader = head.as_ref().ok().filter(|head| head.is_log_of(&backup)).and_then(|head| head.access.clone());
@@ -118,6 +119,14 @@ async fn copy(host: &HostFlags, dir: &Path, common: &Common, output: Output) -> 
         Err(error) => Some(format!("no leader has confirmed it: {}", exit::words(&error))),
     };
     Ok(Made { backup: Some(backup), source: data_dir.display().to_string(), doubt, access, missing_values })
+}
+
+fn copy_files(from: &Path, dir: &Path) -> Result<Backup> {
+    let (staging, _) = stage(dir)?;
+    let files = staging.path().join("copy");
+    let backup = prune_backup(&files, sinew_store::backup(from, &files)?)?;
+    put_in_place(staging, &files, dir)?;
+    Ok(backup)
 }
 
 fn own_list(data_dir: &Path, output: Output) -> Option<ListVersion> {
@@ -227,7 +236,7 @@ async fn fetch(client: &Client, dir: &Path, output: Output) -> Result<Made> {
             ask.blocking_send(reply).ok()?;
             part.blocking_recv().ok()
         });
-        move || receive_backup(&head, &files, parts)
+        move || prune_backup(&files, receive_backup(&head, &files, parts)?)
     });
     let fetched = tokio::select! {
         fetched = fetch_parts(client, asked, head.bytes, output) => fetched,

@@ -194,6 +194,17 @@ export async function lostLogin({ browser, realm }) {
   }
 }
 
+export async function lostPermission({ browser, realm }) {
+  const { secret } = await realm.operator('grant', 'eve', '--secret', '--subscribe', 'sensors.>', '--manage', '$admin', '--yes');
+  await inNewPage(browser, `${realm.http(1)}/#/overview`, async (page) => {
+    await logIn(page, 'eve', secret);
+    await see(page, 'host-1: up');
+    await realm.operator('grant', 'eve', '--subscribe', 'sensors.>', '--yes');
+    await see(page, /This page needs a login with the permission manage/);
+    assert.ok(!(await page.textContent('main')).includes('host-1: up'));
+  });
+}
+
 /** @param {any} page */
 async function seeMissing(page) {
   await page.locator('#alarms').getByText('Node yard-3 is missing').waitFor({ timeout: MISSING_MS });

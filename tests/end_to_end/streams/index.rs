@@ -143,8 +143,16 @@ async fn dead_letters_return_to_their_queue_or_are_dropped() -> Result<()> {
     let (first, second) = tokio::try_join!(letters.requeue(), letters.requeue())?;
     assert_eq!((first + second, client.stream("jobs").info().await?.messages), (398, 398));
     assert_eq!(numbers(&client.stream(DEAD_LETTERS), Start::First).await?, [201]);
-    client.stream("other").remove().await?;
+
+    let mut full = client.stream("other").info().await?.config;
+    (full.keep_count, full.full) = (Some(1), sinew_client::streams::WhenFull::Refuse);
+    client.update_stream(full).await?;
+    other.push("the only one").await?;
     assert!(client.dead_letters("other").requeue().await.is_err());
-    assert_eq!(client.dead_letters("other").discard().await?, 1, "a letter that was not stored again stays");
+    let left = || async { client.stream(DEAD_LETTERS).info().await.map(|info| info.messages) };
+    assert_eq!(left().await?, 1, "a letter that was not stored again stays");
+
+    client.stream("other").remove().await?;
+    assert_eq!(left().await?, 0);
     Ok(())
 }

@@ -2,6 +2,7 @@ import { type ErrorCode, hasCode, SinewError } from '../errors.js';
 import type { Rejection, Response, ResponseOf } from '../wire/streams.js';
 
 export const NO_ANSWER = 'no answer in time; a majority of the replicas must be running';
+export const NARROWED = 'the access list changed: ask again';
 export const SLOW_LINK = 'the link to the node is too slow, and a response is still arriving';
 
 export function rejected(rejection: Rejection): SinewError {

@@ -7,12 +7,9 @@ import type { Session } from './session.js';
 /** Each further page of keys delays the next comparison by this much, so a large view costs no more than a small one. */
 const PAUSE_PER_PAGE = 5000;
 
-/** No node tells a reader that a new `deny` hides some of its keys. So a client with a login compares this often. */
-const PERMISSION_INTERVAL = 60_000;
-
 /**
- * Finds the entries of a view that the bucket no longer has. A purge or a limit removes keys without storing a
- * deletion, so no reader is told. This compares the view with the bucket's list of keys instead.
+ * Finds the entries of a view that the bucket no longer shows. A purge, a limit or a new `deny` removes keys without
+ * storing a deletion, so no reader is told. This compares the view with the bucket's list of keys instead.
  */
 export class Removals {
   readonly #session: Session;
@@ -23,7 +20,7 @@ export class Removals {
   #removed: number | undefined;
   #through = 0;
 
-  #comparedAt = 0;
+  #narrowings = 0;
   #notBefore = 0;
 
   /** @param onRemoved - `hasOlderValues` says that the history of one of these keys has been spared. */
@@ -42,12 +39,12 @@ export class Removals {
     if (revision <= this.#through) this.#removed = undefined;
   }
 
-  /** Compares, unless the bucket has lost no message since the last time and no permission is due for a check. */
+  /** Compares, unless the bucket has lost no message and the client no permission since the last time. */
   readonly check = ({ messages, lastSeq }: Info, fetch: RequestOf<'Fetch'>, signal: AbortSignal): void => {
-    const mayBeDenied = this.#session.connection.config.secret && now() - this.#comparedAt >= PERMISSION_INTERVAL;
+    const mayBeDenied = this.#session.narrowings !== this.#narrowings;
     if ((lastSeq - messages === this.#removed && !mayBeDenied) || now() < this.#notBefore) return;
 
-    this.#comparedAt = now();
+    this.#narrowings = this.#session.narrowings;
     this.#removed = lastSeq - messages;
     this.#through = lastSeq;
     this.#notBefore = Infinity;

@@ -38,6 +38,9 @@ const MAX_PREFETCH = 4096;
 
 const START_PAUSE = 500;
 
+/** The pause between the pulls of a worker that has lost its permission. */
+const DENIED_PAUSE = 3000;
+
 /** How long a worker that was stopped waits for the store to take its last results. */
 const LAST_REPORTS_TIME = 30_000;
 
@@ -65,6 +68,7 @@ export class Runner implements Part {
   #jobsLeft: number;
   #failure: Error | undefined;
   #hasEnded = false;
+  #isDenied = false;
 
   /** The job on its last attempt has crashed a worker before. So it runs alone, and a crash costs no other job. */
   #isExclusive = false;
@@ -195,8 +199,26 @@ export class Runner implements Part {
         this.#start(new Job(slot, lease.consumer), lease);
       } else {
         const max = Math.min(prefetched.nextPull(this.#room), this.#jobsLeft);
-        this.#accept(await lease.pull(max, signal), lease, prefetched);
+        const page = await this.#pull(lease, max, signal);
+        if (page) this.#accept(page, lease, prefetched);
       }
+    }
+  }
+
+  /** Like a service, a worker that has lost its permission asks again later: the operator may undo the change. */
+  async #pull(lease: Lease, max: number, signal: AbortSignal): Promise<ResponseOf<'Page'> | undefined> {
+    try {
+      const page = await lease.pull(max, signal);
+      this.#isDenied = false;
+      return page;
+    } catch (error) {
+      if (!hasCode(error, 'denied') || this.#isStopped) throw error;
+
+      const problem = `the worker of ${lease.consumer.stream} waits for its permission: ${messageOf(error)}`;
+      if (!this.#isDenied) this.#connection.warn(new SinewError('denied', problem));
+      this.#isDenied = true;
+      await this.#connection.sleep(DENIED_PAUSE, signal);
+      return undefined;
     }
   }
 

@@ -7,7 +7,7 @@ import { checkSize } from '../payload.js';
 import { EMPTY, type Id, Reader, Writer } from '../wire/bytes.js';
 import { STREAM } from '../wire/frames.js';
 import { readResponse, type Request, request, type Response, type ResponseOf, writeRequest } from '../wire/streams.js';
-import { backoff, expect, NO_ANSWER, rejected, SLOW_LINK } from './errors.js';
+import { backoff, expect, NARROWED, NO_ANSWER, rejected, SLOW_LINK } from './errors.js';
 import { PROBE, Relocation } from './relocation.js';
 import { WRITE_ID, Writes } from './writes.js';
 
@@ -48,6 +48,9 @@ export class Session implements Part {
 
   /** The buckets and queues that exist or are being created, by the start of their topics. */
   readonly known = new Map<string, Known>();
+
+  /** Counts the moments at which a new `deny` may have begun to hide what was read before. */
+  narrowings = 0;
 
   readonly #answered: Gate;
   readonly #relocation: Relocation;
@@ -95,6 +98,7 @@ export class Session implements Part {
   }
 
   up(): void {
+    this.narrowings++;
     this.writes.up();
   }
 
@@ -140,7 +144,8 @@ export class Session implements Part {
         if ('rejection' in response) {
           if (response.rejection.type !== 'Unavailable') throw rejected(response.rejection);
           problem = response.rejection.text;
-          this.#relocation.doubt();
+          if (problem === NARROWED) this.narrowings++;
+          else this.#relocation.doubt();
         } else if (response.type !== 'Interrupted') {
           return expect(type, response);
         }

@@ -30,6 +30,9 @@ pub fn schedule(schedule: &ScheduleInfo) -> Value {
         "next": time(schedule.next_ms),
         "paused": schedule.is_paused(),
     });
+    if let Some(reason) = schedule.pause_reason() {
+        shown["pause_reason"] = reason.into();
+    }
     if schedule.owner_known {
         shown["owner"] = json!(schedule.owner);
     }

@@ -666,7 +666,7 @@ fn check_unlisted(
     }
 }
 
-fn permissions(grant: Grant, id: Option<PeerId>) -> Permissions {
+pub(crate) fn permissions(grant: Grant, id: Option<PeerId>) -> Permissions {
     Permissions {
         grant,
         id,

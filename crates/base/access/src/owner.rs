@@ -2,14 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use sinew_wire::stream::{OwnerKind, ScheduleOwner};
+use sinew_topic::Pattern;
+use sinew_wire::stream::{OwnerKind, Schedule, ScheduleOwner};
 use sinew_wire::{PeerId, Quota};
 
-use crate::admit::Access;
+use crate::admit::{Access, permissions};
 use crate::claim::Claim;
 use crate::entry::{Entry, Revoked};
 use crate::issuer::{issued_id, tls_id};
 use crate::list::List;
+use crate::needs::Target;
+use crate::operation::Operation;
 use crate::permissions::{Grant, Permissions};
 use crate::placeholder::ClientId;
 use crate::signed::SignedList;
@@ -85,18 +88,28 @@ impl Access {
         let list = self.signed().filter(|_| !self.is_open(clock))?.list();
         let name = Name::of_login(&owner.name)?;
 
-        let grant = match &owner.kind {
-            OwnerKind::Token { claims } => {
-                list.issued_user(&owner.name, Claims::saved(claims)).and_then(|user| user.grant(list, ClientId::Any))
-            }
-            OwnerKind::Tls => list.tls_user(&owner.name).and_then(|user| user.grant(list, ClientId::Any)),
-            OwnerKind::Line { .. } | OwnerKind::Invited | OwnerKind::Key | OwnerKind::Shared => {
-                list.grant_of(&name, ClientId::Any)
-            }
+        // Losing its line must not free a login from its quota.
+        Some((name, present_grant(list, owner).map_or(owner.rate, |grant| rate_of(&grant))?))
+    }
+
+    /// Why the owner could not store the schedule's messages itself under this list. `None` if it could, and while the
+    /// list is open. Like [`Self::revocation_of`], it ignores whether a token or certificate has expired.
+    pub fn denial_of(&self, owner: &ScheduleOwner, schedule: &Schedule, clock: Timestamp) -> Option<String> {
+        let list = self.signed().filter(|_| !self.is_open(clock))?.list();
+        let Some(grant) = present_grant(list, owner) else {
+            return Some("the access list has no line that admits its owner".to_owned());
         };
 
-        // Losing its line must not free a login from its quota.
-        Some((name, grant.map_or(owner.rate, |grant| rate_of(&grant))?))
+        let permissions = permissions(grant, None);
+        if !permissions.grants(Operation::Publish, Target::name(&schedule.target)) {
+            return Some(format!("its owner may not publish to {}", schedule.target));
+        }
+
+        let source = schedule.source.as_ref()?;
+        let may_read = Pattern::parse(source).is_ok_and(|topic| {
+            permissions.grants(Operation::Read, Target { topics: &[topic], ..Target::name(source) })
+        });
+        (!may_read).then(|| format!("its owner may not read {source}"))
     }
 
     fn line_kind(&self, name: &Name) -> OwnerKind {
@@ -113,6 +126,27 @@ impl Access {
             _ => None,
         })
     }
+}
+
+/// What the list would give the owner if it logged in now.
+fn present_grant(list: &List, owner: &ScheduleOwner) -> Option<Grant> {
+    // Its line may have been renamed, or be newer than the schedule.
+    let listed = owner.ids.iter().find_map(|id| match list.by_key(*id)? {
+        (_, Entry::Client(name, _)) => Some(name),
+        _ => None,
+    });
+
+    let grant = match (listed, &owner.kind) {
+        (Some(name), _) => list.grant_of(name, ClientId::Any),
+        (_, OwnerKind::Token { claims }) => {
+            list.issued_user(&owner.name, Claims::saved(claims)).and_then(|user| user.grant(list, ClientId::Any))
+        }
+        (_, OwnerKind::Tls) => list.tls_user(&owner.name).and_then(|user| user.grant(list, ClientId::Any)),
+        (_, OwnerKind::Line { .. } | OwnerKind::Invited | OwnerKind::Key | OwnerKind::Shared) => {
+            list.grant_of(&Name::of_login(&owner.name)?, ClientId::Any)
+        }
+    };
+    grant.ok()
 }
 
 fn rate_of(grant: &Grant) -> Option<u64> {

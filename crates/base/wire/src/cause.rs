@@ -22,6 +22,8 @@ const NO_MESH: &str = "this node has no mesh";
 const OVERLAPS: &str = " overlaps ";
 const WRONG_NODE: &str = "the leader has changed";
 const SLOW_LINK: &str = "the link to the node is too slow, and a response is still arriving";
+const VIEW_OUTDATED: &str = "the access list changed: open the view again";
+const READS_NARROWED: &str = "the access list changed: ask again";
 const QUOTA: &str = "quota ";
 const REACHED: &str = " of this login reached: at most ";
 
@@ -53,12 +55,15 @@ pub enum Cause {
     WrongNode,
     /// The request has timed out while an earlier response was still arriving.
     SlowLink,
+    /// The client's permissions have changed, so it may no longer be allowed to see all that it has read.
+    PermissionsChanged,
 }
 
 impl Refusal {
     /// What has caused it, if its text names a [`Cause`].
     pub fn cause(&self) -> Option<Cause> {
         match self {
+            Self::Unavailable(text) if text == VIEW_OUTDATED => Some(Cause::PermissionsChanged),
             Self::Unavailable(text) => text.strip_prefix(ACCESS).map(read_access).or_else(|| read_quota(text)),
             Self::Denied(text) if text.starts_with(NOT_MEMBER) => Some(Cause::NotMember),
             Self::Denied(text) if text == NO_MESH => Some(Cause::NoMesh),
@@ -93,6 +98,12 @@ impl Refusal {
     pub fn no_mesh() -> Self {
         Self::Denied(NO_MESH.to_owned())
     }
+
+    /// See [`Cause::PermissionsChanged`].
+    #[doc(hidden)]
+    pub fn permissions_changed() -> Self {
+        Self::Unavailable(VIEW_OUTDATED.to_owned())
+    }
 }
 
 impl Rejection {
@@ -104,6 +115,7 @@ impl Rejection {
             Self::Conflict(text) if text.contains(OVERLAPS) => Some(Cause::Overlap),
             Self::Unavailable(text) if text == WRONG_NODE => Some(Cause::WrongNode),
             Self::Unavailable(text) if text == SLOW_LINK => Some(Cause::SlowLink),
+            Self::Unavailable(text) if text == READS_NARROWED => Some(Cause::PermissionsChanged),
             _ => None,
         }
     }
@@ -129,6 +141,12 @@ impl Rejection {
     #[doc(hidden)]
     pub fn slow_link() -> Self {
         Self::Unavailable(SLOW_LINK.to_owned())
+    }
+
+    /// See [`Cause::PermissionsChanged`].
+    #[doc(hidden)]
+    pub fn permissions_changed() -> Self {
+        Self::Unavailable(READS_NARROWED.to_owned())
     }
 }
 

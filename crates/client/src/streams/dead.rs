@@ -42,7 +42,7 @@ pub struct DeadLetters {
 }
 
 impl Client {
-    /// Returns a handle for the dead letters of the queue or stream of this name, which need no longer exist.
+    /// Returns a handle for the dead letters of the queue or stream of this name.
     pub fn dead_letters(&self, source: impl Into<String>) -> DeadLetters {
         DeadLetters { client: self.clone(), source: source.into(), numbers: 1..=u64::MAX }
     }

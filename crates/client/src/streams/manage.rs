@@ -143,6 +143,21 @@ impl Client {
         }
     }
 
+    /// All streams that the client may see, with their rules.
+    #[doc(hidden)]
+    pub async fn all_stream_details(&self) -> Result<Vec<StreamDetails>, StreamError> {
+        let (mut all, mut next) = (Vec::new(), Some(String::new()));
+        while let Some(after) = next {
+            let request = Request::StreamDetails { list: List { after, ..List::default() }, gaps: false };
+            let (Response::StreamDetails(page, more), _) = self.shared().ask(&request).await? else {
+                return Err(StreamError::Protocol);
+            };
+            all.extend(page);
+            next = more;
+        }
+        Ok(all)
+    }
+
     /// Starts copying a stream, bucket or queue across the realm's uplink, or with `None` ends that. It needs the
     /// permission to manage the stream and `$store`.
     ///

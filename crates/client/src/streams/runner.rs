@@ -33,8 +33,9 @@ type Observer = Box<dyn FnMut(&Attempt, Option<&JobError>) + Send>;
 /// [`Worker::runner`].
 ///
 /// `Ok` finishes the job. An error or a panic is stored with it, and it is retried until the consumer's
-/// `max_deliveries`. An error that full disks have caused does not count. The runner waits through outages.
-/// Each handler is a tokio task, and must not block its thread. It is cancelled if its job [is lost](Attempt::is_lost).
+/// `max_deliveries`. An error that full disks have caused does not count. The runner waits through outages, and
+/// for a permission that it has lost. Each handler is a tokio task, and must not block its thread. It is cancelled if
+/// its job [is lost](Attempt::is_lost).
 ///
 /// ```no_run
 /// # use std::time::Duration;
@@ -63,7 +64,8 @@ pub struct Runner {
 
 impl Worker {
     /// Lets a handler do this worker's jobs.
-    pub fn runner(self) -> Runner {
+    pub fn runner(mut self) -> Runner {
+        self.outlasts_denials = true;
         Runner {
             worker: self,
             concurrency: 1,
@@ -125,7 +127,8 @@ impl Runner {
     /// the future cancels the handlers instead, and fails their attempts.
     ///
     /// # Errors
-    /// The worker [cannot continue](Worker::end_reason). The running handlers have finished even then.
+    /// The worker [cannot continue](Worker::end_reason), for another reason than a lost permission. The running
+    /// handlers have finished even then.
     pub async fn run_until<F>(
         self,
         stop: impl Future<Output = ()>,

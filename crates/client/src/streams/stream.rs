@@ -154,7 +154,7 @@ impl Stream {
             .await
     }
 
-    /// Removes the stream with all its messages and consumers. Needs the permission `manage`.
+    /// Removes the stream with all its messages, consumers and dead letters. Needs the permission `manage`.
     ///
     /// # Errors
     /// The stream does not exist, or the permission is missing. After [`StreamError::Unknown`] it may be removed.

@@ -13,6 +13,7 @@ use sinew_wire::stream::{
     ConsumerConfig, ConsumerRef, JobInfo, JobPage, JobQuery, JobState, Operation, OrderBy, Rejection, Request,
     Response, Start, Verdict, bounded_error,
 };
+use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::error::{StreamError, Ticket};
@@ -29,6 +30,9 @@ const PREFETCH_TIME: Duration = Duration::from_millis(50);
 
 /// So many sequence numbers fit into the request that returns them.
 const MAX_PREFETCH: u32 = 4_096;
+
+/// The pause between the pulls of a runner that has lost its permission.
+const DENIED_PAUSE: Duration = Duration::from_secs(3);
 
 /// Names a consumer, with settings for it. Created by [`Stream::consumer`](crate::streams::Stream::consumer).
 ///
@@ -136,6 +140,9 @@ impl Consumer {
             lateness: Duration::ZERO,
             ack_wait: Duration::ZERO,
             is_suspect: false,
+            outlasts_denials: false,
+            is_denied: false,
+            pause: None,
             ended: None,
         })
     }
@@ -242,6 +249,11 @@ pub struct Worker {
     ack_wait: Duration,
     /// See [`Delivery::is_suspect`]. It is about the next message.
     is_suspect: bool,
+    /// Whether it waits for a lost permission, as a service does, because the operator may undo the change.
+    pub(super) outlasts_denials: bool,
+    is_denied: bool,
+    /// Ends when it is time to ask for that permission again.
+    pause: Option<AbortOnDropHandle<()>>,
     ended: Option<StreamError>,
 }
 
@@ -263,7 +275,17 @@ impl Worker {
                     settled: false,
                 });
             }
-            self.ended = self.pull().await.err();
+            match self.pull().await {
+                Err(StreamError::Rejected(Rejection::Denied(reason)))
+                    if self.outlasts_denials && self.client().shut_out().is_none() =>
+                {
+                    if !std::mem::replace(&mut self.is_denied, true) {
+                        tracing::warn!("the worker of {} waits for its permission: {reason}", self.consumer.stream);
+                    }
+                    self.pause = Some(self.client().shared().clock.spawn(async { sleep(DENIED_PAUSE).await }));
+                }
+                pulled => self.ended = pulled.err(),
+            }
 
             // Programs match `Closed`, which has no room for a reason.
             if self.ended.is_some()
@@ -289,6 +311,10 @@ impl Worker {
     }
 
     async fn pull(&mut self) -> Result<(), StreamError> {
+        if let Some(pause) = &mut self.pause {
+            let _the_pull_notices_a_shutdown = pause.await;
+            self.pause = None;
+        }
         if let Some(resolving) = &mut self.resolving {
             let resolved = resolving.await.unwrap_or(Err(StreamError::Closed));
             self.resolving = None;
@@ -309,6 +335,7 @@ impl Worker {
         }
 
         let arrival = answer?;
+        self.is_denied = false;
         self.page_at = clock::now();
         self.handed_out = 0;
         self.lateness = clock::since(arrival.at);

@@ -33,6 +33,8 @@ pub(crate) struct LocalCopy {
     /// The entries from before a reload that the node has not sent again. A node that is catching up may have an older
     /// value, which is kept here until the node is complete.
     unconfirmed: HashMap<Key, Option<Expiring>>,
+    /// The client may have lost the permission for those, so they do not wait for a complete list.
+    pub(crate) may_be_denied: bool,
     /// The value whose parts are arriving.
     arriving: Option<(ViewValue, BytesMut)>,
     /// The lease and the version of the next instance.
@@ -53,6 +55,7 @@ impl LocalCopy {
             source,
             entries: Entries::default(),
             unconfirmed: HashMap::new(),
+            may_be_denied: false,
             arriving: None,
             next_version: None,
             versions: Versions::default(),
@@ -82,7 +85,14 @@ impl LocalCopy {
         self.is_complete = false;
     }
 
+    /// A view that the node ends, as after a revocation, shows nothing more. Its last changes are the removals.
     pub(crate) fn end(&mut self, reason: WatchError) {
+        if self.ended.is_none() && matches!(reason, WatchError::Refused(_)) {
+            let keys: Vec<_> = self.entries.iter().map(|(key, _)| key.clone()).collect();
+            keys.iter().for_each(|key| self.entries.set(key, None, None));
+            (self.unconfirmed, self.arriving) = (HashMap::new(), None);
+        }
+
         self.ended.get_or_insert(reason);
         self.is_complete = false;
     }
@@ -170,6 +180,12 @@ impl LocalCopy {
     }
 
     fn set_state(&mut self, is_complete: bool, now: Instant) {
+        if std::mem::take(&mut self.may_be_denied) {
+            for (key, _) in self.unconfirmed.extract_if(|_, sent_again| sent_again.is_none()) {
+                self.entries.set(&key, None, None);
+            }
+        }
+
         if self.is_presence() {
             // These clients may be reconnecting too. They don't wait for a complete list, which a crash delays for long.
             for (key, _) in self.unconfirmed.drain() {

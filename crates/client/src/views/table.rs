@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use sinew_connection::clock;
 use sinew_wire::view::ViewEvent;
-use sinew_wire::{Control, Refusal};
+use sinew_wire::{Cause, Control, Refusal};
 
 use crate::error::services::WatchError;
 use crate::standing::next_number;
@@ -40,7 +40,10 @@ impl Shared {
         self.with(|state| {
             let Some(view) = state.views.remove(&number) else { return };
             if matches!(refusal, Refusal::Unavailable(_)) {
-                view.update(|copy| copy.suspend(clock::now()));
+                view.update(|copy| {
+                    copy.suspend(clock::now());
+                    copy.may_be_denied |= refusal.cause() == Some(Cause::PermissionsChanged);
+                });
                 state.add_view(&view);
             } else if matches!(refusal, Refusal::Limit { .. }) && view.copy.lock().is_open {
                 // The view keeps its place, so that the next link opens it too.

@@ -121,6 +121,8 @@ async fn wait_until(view: &SharedView, holds: fn(&LocalCopy) -> bool) -> Result<
 /// The entries are current whether or not you read the changes. Unread changes of one entry are merged. While the client
 /// is disconnected, the entries stay and the view is incomplete. Afterwards the view reports only what has changed.
 ///
+/// If the client loses the permission for the view or is revoked, the view is emptied and ends.
+///
 /// A view keeps the client connected; drop it to close it.
 pub struct View<T> {
     shared: Arc<SharedView>,

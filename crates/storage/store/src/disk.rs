@@ -90,7 +90,7 @@ impl Space {
     }
 
     /// Whether the disk would not be low with this much less.
-    pub(crate) fn can_spare(self, bytes: u64) -> bool {
+    pub fn can_spare(self, bytes: u64) -> bool {
         !Self { free: self.free.saturating_sub(bytes), ..self }.is_low()
     }
 }

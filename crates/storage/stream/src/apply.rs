@@ -54,7 +54,29 @@ pub(crate) fn take_item<'a>(
     Ok((ticket, item, Block { entries, at: Location { batch, offset, len: entries.len() as u32 } }))
 }
 
+/// The size of all entries in a batch's `content`. `None` if it has data of users outside of them, namely the payload of
+/// a schedule or the error of a job, or if it cannot be decoded.
+pub fn entry_bytes(content: &[u8]) -> Option<u64> {
+    let (mut rest, mut bytes) = (content, 0);
+    while !rest.is_empty() {
+        let (_, item, block) = take_item(0, content, &mut rest).ok()?;
+        match item.operation() {
+            Some(Operation::Fail { error, .. } | Operation::Report { error, .. }) if !error.is_empty() => return None,
+            Some(operation) if operation.sets_schedule() => return None,
+            _ => bytes += u64::from(block.at.len),
+        }
+    }
+    Some(bytes)
+}
+
 impl State {
+    /// Goes on removing the entries of removed streams from the tables, outside of a batch, as only a backup may. Returns
+    /// whether some are left.
+    pub fn empty_trash(&mut self) -> bool {
+        self.trash.empty(4 * STEP, &mut *self.common.tables);
+        !self.trash.is_empty()
+    }
+
     /// Applies the batch with index `batch`, whose `content` is a sequence of encoded [`Item`]s.
     ///
     /// # Errors

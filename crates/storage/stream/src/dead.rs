@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use sinew_topic::MAX_NAME_BYTES;
-use sinew_wire::stream::{ConsumerRef, DEAD_LETTERS, DEAD_PREFIX, Label, Retention, StreamKind, requeue_id};
+use sinew_wire::stream::{
+    ConsumerRef, DEAD_LETTERS, DEAD_PREFIX, Label, Purge, Retention, Scope, StreamKind, requeue_id,
+};
 
 use crate::cause::Cause;
 use crate::common::STEP;
@@ -26,6 +28,22 @@ pub(crate) fn letter_topic(stream: &str, consumer: &str) -> String {
 }
 
 impl State {
+    /// The purge that removes the dead letters of the former streams of this name. `None` if there can be none.
+    pub fn former_letters(&self, name: &str) -> Option<Purge> {
+        let letters = self.named(DEAD_LETTERS).ok().filter(|letters| letters.index.messages > 0)?;
+        let through = match self.named(name) {
+            Err(_) => letters.last_seq,
+            Ok(successor) => {
+                let born = successor.lineage.as_ref()?.born;
+                letters.index.first_since(born, 0, self.tables()).map_or(letters.last_seq, |own| own - 1)
+            }
+        };
+
+        let topics = vec![format!("{DEAD_PREFIX}{name}.>")];
+        let scope = Scope { stream: DEAD_LETTERS.to_owned(), stream_id: letters.id, topics, filtered: true };
+        Some(Purge { scope, from: 0, through, limit: u64::MAX })
+    }
+
     /// A dead letter refers to the bytes of the original, so nothing is copied.
     pub(crate) fn move_to_dead_letters(&mut self, stream_id: u64, consumer: &str, failures: &[Failure]) {
         for failure in failures {

@@ -5,7 +5,7 @@
 
 use std::ops::{Range, RangeInclusive};
 
-use sinew_wire::entry;
+use sinew_wire::entry::{self, Entries};
 
 use crate::key::{Fields, Reader, Section};
 use crate::run::{Location, Run};
@@ -69,9 +69,29 @@ impl Erasure {
     /// Its id, headers and payload, unless they are all zeros in `block`. The lengths before them must stay, because
     /// they lead to the later entries.
     pub fn remains(&self, block: &[u8]) -> Option<Location> {
-        let start = entry::prefix_len(block, self.skip as usize);
-        let (from, to) = (start + entry::FIXED_LEN, start + entry::prefix_len(&block[start..], 1));
-        let at = || Location { offset: self.block.offset + from as u32, len: (to - from) as u32, ..self.block };
-        block.get(from..to)?.iter().any(|byte| *byte != 0).then(at)
+        remains_at(self.block, block, entry::prefix_len(block, self.skip as usize))
     }
+}
+
+/// The [remains](Erasure::remains) of all entries of a block that are in none of the `used` parts.
+pub fn unused_remains(at: Location, block: &[u8], used: &[Range<u32>]) -> Vec<Location> {
+    let mut is_used = vec![false; Entries::new(block).count()];
+    for part in used {
+        is_used.iter_mut().take(part.end as usize).skip(part.start as usize).for_each(|is_used| *is_used = true);
+    }
+
+    let (mut remains, mut start) = (Vec::new(), 0);
+    for ((_, entry), is_used) in Entries::new(block).zip(is_used) {
+        if !is_used {
+            remains.extend(remains_at(at, block, start));
+        }
+        start += entry.encoded_len();
+    }
+    remains
+}
+
+fn remains_at(at: Location, block: &[u8], start: usize) -> Option<Location> {
+    let (from, to) = (start + entry::FIXED_LEN, start + entry::prefix_len(&block[start..], 1));
+    let remains = || Location { offset: at.offset + from as u32, len: (to - from) as u32, ..at };
+    block.get(from..to)?.iter().any(|byte| *byte != 0).then(remains)
 }

@@ -95,7 +95,7 @@ mod whole_snapshot;
 mod work;
 
 pub use ahead::AHEAD_MS;
-pub use apply::{Effects, Outcome};
+pub use apply::{Effects, Outcome, entry_bytes};
 pub use calendar::{Calendar, ClockReading, FIRST_DATE, PLAUSIBLE_PAUSE_MS, SHORT_PAUSE_MS, Witness};
 pub use common::{
     CALENDAR_FORMAT, CODES_FORMAT, COPIES_FORMAT, FILTERS_FORMAT, INCARNATIONS_FORMAT, JOBS_FORMAT, LEASES_FORMAT,
@@ -113,6 +113,7 @@ pub use leases::ANY_WORKER;
 pub use marker::encode_expiry_headers;
 pub use marks::shown_mark;
 pub use objects::ObjectStore;
+pub use owned::SUSPENDED_MS;
 pub use read::Selection;
 pub use refill::Refill;
 pub use replaced::Replaced;
@@ -122,4 +123,4 @@ pub use stream::parse_patterns;
 pub use tables::{MemoryTables, Tables};
 pub use tally::{Exhausted, Failure};
 pub use tick::DueSchedule;
-pub use work::Supply;
+pub use work::{Supply, is_own_reason};

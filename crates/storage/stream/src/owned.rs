@@ -1,12 +1,16 @@
 //! Finds schedules by their owners, and counts the paused ones.
 //!
 //! The log knows no access list. The leader pauses a schedule with a tick that stores nothing and moves the schedule to
-//! [`PAUSED_MS`].
+//! [`PAUSED_MS`] for good, or to [`SUSPENDED_MS`] until the owner has its permission back.
 
 use sinew_wire::stream::{PAGE_BYTES, PAUSED_MS, ScheduleOwner};
 
 use crate::state::State;
 use crate::tick::DueSchedule;
+
+/// The date at which a schedule waits for a permission of its owner. Listings show [`PAUSED_MS`] instead. This is a stored
+/// format.
+pub const SUSPENDED_MS: u64 = PAUSED_MS - 1;
 
 /// The paused schedules of a stream are counted up to this, because each is read from the tables.
 const MAX_COUNTED: usize = 1_000;
@@ -45,7 +49,7 @@ impl State {
     /// The number of a stream's paused schedules, or 1,000 if it has more.
     pub fn paused_count(&self, stream_id: u64) -> u64 {
         let Some(timetable) = self.timetable(stream_id) else { return 0 };
-        timetable.ticks.take_from((PAUSED_MS, 0), PAUSED_MS, MAX_COUNTED, self.tables()).len() as u64
+        timetable.ticks.take_from((SUSPENDED_MS, 0), PAUSED_MS, MAX_COUNTED, self.tables()).len() as u64
     }
 
     /// The login that has set a stream's schedule.

@@ -35,6 +35,12 @@ pub fn entries(run: &[u8]) -> Range<u32> {
     span.skip..span.skip + span.messages
 }
 
+/// Whether a run has all entries of its block, given the value of [`run_key`].
+pub fn is_whole(run: &[u8]) -> bool {
+    let span = Run::decode(0, run).span;
+    span.messages == span.entries
+}
+
 /// The block that a key keeps, if it is a reference.
 pub fn location(key: &[u8]) -> Option<Location> {
     let [batch, offset, len] = Reader(key.strip_prefix(&[Section::References as u8])?).numbers();

@@ -10,6 +10,7 @@ use sinew_wire::stream::{
 };
 
 use crate::append::Block;
+use crate::owned::SUSPENDED_MS;
 use crate::state::State;
 use crate::stream::Stream;
 use crate::timetable::{Row, Slot, Timetable};
@@ -34,14 +35,14 @@ impl State {
         self.timetable(stream_id).map_or(0, |timetable| timetable.ticks.len)
     }
 
-    /// One page of a stream's schedules. One whose owner has a `revocation` is listed as paused, even if the leader has
-    /// yet to pause it.
+    /// One page of a stream's schedules. The log knows no access list, so `review` adds what the list says about each, and
+    /// replaces the date [`SUSPENDED_MS`].
     pub fn schedules(
         &self,
         stream: &str,
         after: u64,
         max: u32,
-        revocation: impl Fn(&ScheduleOwner) -> Option<String>,
+        review: impl Fn(&mut ScheduleInfo, &Schedule, Option<&ScheduleOwner>),
     ) -> Result<SchedulePage, Rejection> {
         let stream = self.named(stream)?;
         let mut page = SchedulePage { config: stream.config.clone(), schedules: Vec::new(), next: None };
@@ -51,13 +52,10 @@ impl State {
         let (rows, has_more) = timetable.rows_after(after, max.max(1) as usize, PAGE_BYTES / 2, self.tables());
         for row in rows {
             let Some(slot) = timetable.slot(&row.name, self.tables()) else { continue };
-            let revocation = row.owner.as_ref().and_then(&revocation);
-            let due = if revocation.is_some() { PAUSED_MS } else { slot.due };
-
-            let mut info = ScheduleInfo::new(row.name, row.schedule, due, is_queue);
+            let mut info = ScheduleInfo::new(row.name, row.schedule.clone(), slot.due, is_queue);
             info.owner = row.owner.as_ref().and_then(ScheduleOwner::login).map(str::to_owned);
             info.owner_known = true;
-            info.revocation = revocation;
+            review(&mut info, &row.schedule, row.owner.as_ref());
 
             page.schedules.push(info);
             page.next = has_more.then_some(slot.number);
@@ -75,7 +73,10 @@ impl State {
         let timetable = self.timetable(stream_id)?;
         let row = timetable.rows_after(after, 1, usize::MAX, self.tables()).0.pop()?;
         let slot = timetable.slot(&row.name, self.tables())?;
-        Some((slot.number, row.name, Schedule { first_ms: slot.due, ..row.schedule }))
+
+        // The importing login becomes the owner, and its permissions must not resume the schedule.
+        let first_ms = if slot.due == SUSPENDED_MS { PAUSED_MS } else { slot.due };
+        Some((slot.number, row.name, Schedule { first_ms, ..row.schedule }))
     }
 
     /// Changes nothing if the schedule exists, or its message was replaced or removed.

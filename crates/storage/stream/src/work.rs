@@ -11,13 +11,18 @@ use sinew_wire::stream::{
 use crate::common::{Common, STEP};
 use crate::consumer::{Consumer, Progress, millis};
 use crate::full_disk::is_excused;
-use crate::lease_notes::{DISCONNECTED, Holder};
+use crate::lease_notes::{DISCONNECTED, Holder, TIMED_OUT};
 use crate::open::{Open, Phase};
 use crate::read::Selection;
 use crate::state::State;
 use crate::stream::parse_patterns;
 
 const NO_REASON: &str = "the worker gave no reason";
+
+/// Whether the store has written the reason of a failure, and not a worker.
+pub fn is_own_reason(reason: &str) -> bool {
+    [NO_REASON, TIMED_OUT, DISCONNECTED].contains(&reason)
+}
 
 /// What a pull would get now. The leader adds a pull to the log only if it would get something.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

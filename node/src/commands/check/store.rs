@@ -86,7 +86,7 @@ pub(super) fn stalled_sources(samples: &Samples) -> Option<Finding> {
     Some(Finding::new("sources", State::Warning, format!("{subject} stalled: see `sinew stream info {first}`")))
 }
 
-/// Schedules that add nothing, because their owner was revoked. Only a node with a replica knows them.
+/// Schedules that add nothing, because their owner was revoked or lacks a permission. Only a node with a replica knows them.
 pub(super) fn paused_schedules(samples: &Samples) -> Option<Finding> {
     let rows = samples.rows("sinew_stream_schedules_paused", "stream").filter(|(_, count)| *count > 0.0);
     let (streams, counts): (Vec<_>, Vec<_>) = rows.unzip();
@@ -97,8 +97,8 @@ pub(super) fn paused_schedules(samples: &Samples) -> Option<Finding> {
         many => format!("{many} streams"),
     };
     let subject = match counts.iter().sum::<f64>() as u64 {
-        1 => format!("1 schedule of {place} is paused, because its owner was"),
-        count => format!("{count} schedules of {place} are paused, because their owners were"),
+        1 => format!("1 schedule of {place} is paused"),
+        count => format!("{count} schedules of {place} are paused"),
     };
-    Some(Finding::new("schedules", State::Warning, format!("{subject} revoked: see `sinew queue schedules`")))
+    Some(Finding::new("schedules", State::Warning, format!("{subject}: `sinew queue schedules` says why")))
 }

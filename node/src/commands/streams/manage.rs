@@ -10,7 +10,7 @@ use sinew_client::streams::{
 };
 use sinew_node::{format_duration, format_size};
 use sinew_replica::serve::is_full;
-use sinew_wire::stream::{CopyHealth, Retention, StreamRules};
+use sinew_wire::stream::{CopyHealth, Retention, StreamDetails, StreamRules};
 
 use super::session::{offer_stale, with_client};
 use super::{import, messages};
@@ -150,8 +150,38 @@ async fn remove(client: &Client, name: &str, consumer: Option<&str>, output: Out
         stream.remove_consumer(consumer).await?;
         return Ok(output.result(&json, format_args!("{name}: removed the consumer {consumer}"))?);
     }
+    // If the store is absent or unavailable, the removal says so.
+    if let Ok(streams) = client.all_stream_details().await {
+        announce_removal(client, name, &streams, output).await?;
+    }
     stream.remove().await?;
     Ok(output.result(&json, format_args!("{name}: removed"))?)
+}
+
+/// Says what goes with a stream, and where its messages stay.
+async fn announce_removal(client: &Client, name: &str, streams: &[StreamDetails], output: Output) -> Result<()> {
+    // The removal itself reports a missing stream or permission.
+    let Some(removed) = streams.iter().find(|stream| stream.config.name == name) else { return Ok(()) };
+    output.say(format_args!("removing the {} {name} with its messages and dead letters", removed.config.kind));
+
+    let alias = match &removed.rules {
+        Some(rules) => rules.alias.clone(),
+        None if removed.config.kind == StreamKind::Bucket => format!("KV_{name}"),
+        None => name.to_owned(),
+    };
+    for copy in streams.iter().filter(|stream| stream.rules.as_ref().is_some_and(|rules| copies(rules, &alias))) {
+        output.say_always(format_args!("{} keeps the messages that it has copied from {name}", copy.config.name));
+    }
+    if client.copy_info(name).await?.is_some_and(|info| info.copy.is_some()) {
+        output.say_always(format_args!("the hub keeps its own messages of {name}, which is copied across the uplink"));
+    }
+    Ok(())
+}
+
+/// Whether a stream has the origin as its mirror or among its sources.
+fn copies(rules: &StreamRules, origin: &str) -> bool {
+    let notes: Value = serde_json::from_str(&rules.notes).unwrap_or_default();
+    notes["sources"].as_array().into_iter().flatten().chain([&notes["mirror"]]).any(|source| source["name"] == origin)
 }
 
 pub(super) async fn list(client: &Client, kind: Option<StreamKind>, stale: bool, output: Output) -> Result<()> {

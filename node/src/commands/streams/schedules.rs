@@ -111,7 +111,7 @@ fn cells_of(queue: &str, schedule: &ScheduleInfo) -> [String; 6] {
         Some(payload) => String::from_utf8_lossy(payload).chars().take(PREVIEW).collect(),
         None => schedule.topic.clone(),
     };
-    let next = if schedule.is_paused() { "paused".to_owned() } else { next_tick(schedule) };
+    let next = schedule.pause_reason().map_or_else(|| next_tick(schedule), |reason| format!("paused ({reason})"));
     let owner = schedule.owner.as_deref().unwrap_or("-");
     [queue.to_owned(), schedule.name.clone(), when, next, adds, owner.to_owned()]
 }

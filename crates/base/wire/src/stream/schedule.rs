@@ -145,6 +145,10 @@ pub struct ScheduleInfo {
     #[doc(hidden)]
     #[serde(skip)]
     pub revocation: Option<String>,
+    /// What the access list does not allow its owner at present.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub denial: Option<String>,
 }
 
 impl ScheduleInfo {
@@ -167,12 +171,20 @@ impl ScheduleInfo {
             owner: None,
             owner_known: false,
             revocation: None,
+            denial: None,
         }
     }
 
-    /// Whether it adds nothing, because the login that has set it was revoked. Setting it again resumes it.
+    /// Whether it adds nothing, because the login that has set it was revoked or lacks a permission. It resumes when the
+    /// permission is back, or when another login sets it.
     pub const fn is_paused(&self) -> bool {
         self.next_ms == PAUSED_MS
+    }
+
+    /// Why it is paused, in words for a person. `None` unless it is paused.
+    pub fn pause_reason(&self) -> Option<&str> {
+        let otherwise = if self.revocation.is_some() { "its owner was revoked" } else { "it has to be set again" };
+        self.is_paused().then(|| self.denial.as_deref().unwrap_or(otherwise))
     }
 }
 

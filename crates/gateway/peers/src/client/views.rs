@@ -104,8 +104,7 @@ impl Views {
         self.running.values().for_each(|view| view.permit_changed.notify_one());
 
         for (view, _aborted) in self.running.extract_if(|_, view| !view.task.is_finished() && is_outdated(view)) {
-            let refusal = Refusal::Unavailable("the access list changed: open the view again".to_owned());
-            outgoing.control(&Control::ViewEnded { view, refusal });
+            outgoing.control(&Control::ViewEnded { view, refusal: Refusal::permissions_changed() });
         }
     }
 }

@@ -68,7 +68,7 @@ pub(crate) fn load(
     Ok((Loaded { vote, applied, tail, first_complete }, files))
 }
 
-fn replay(opened: Opened, application: &dyn Application, flush_bytes: usize, through: u64) -> Result<Files> {
+pub(super) fn replay(opened: Opened, application: &dyn Application, flush_bytes: usize, through: u64) -> Result<Files> {
     let Opened { store, writer, keeper, state, .. } = opened;
     let ((summary, snapshot), tables) = (Summary::decode(&state)?, Arc::clone(keeper.tables()));
     let (mut flusher, unsaved) = (Flusher::new(keeper, Arc::clone(&store)), Arc::default());
@@ -126,7 +126,10 @@ pub(crate) fn begin_copy(directory: &Directory, state: State, fresh: Vote) -> Re
         return Ok((import, fresh));
     };
     let intact = own.condition == Condition::Intact;
-    import.reuse_files(!intact, &erased)?;
+    // The state of a backup may include batches that the log has never committed.
+    if own.condition != Condition::Backup {
+        import.reuse_files(!intact, &erased)?;
+    }
     let keeps_id = intact || Bug::DamagedReplicaKeepsId.is_planted();
     Ok((import, if keeps_id { Vote { condition: Condition::Intact, ..own } } else { fresh }))
 }
@@ -148,7 +151,9 @@ pub(crate) fn recover(
         salvage.is_index_lost.then(|| rebuild(directory, &saved, salvage.last, clock)).transpose()?.unzip();
 
     let lost = salvage.lost.iter().map(|range| (*range.start(), *range.end())).collect();
-    let last_time = if salvage.time > 0 { application.calendar().date(salvage.time) } else { 0 };
+    // The last batches may be left only in the state.
+    let time = salvage.time.max(Summary::decode(&saved).map_or(0, |(summary, _)| summary.time));
+    let last_time = if time > 0 { application.calendar().date(time) } else { 0 };
     let recovery = Recovery { last_batch: salvage.last, last_time, lost, index, ..Recovery::default() };
     let RecoveryMode::Force { format: newest } = mode else {
         if rebuilt.is_some() {

@@ -16,6 +16,7 @@ mod leader;
 pub(crate) mod members;
 pub(crate) mod message;
 pub(crate) mod overview;
+pub(crate) mod prune;
 mod reads;
 mod ready;
 mod rebuild;

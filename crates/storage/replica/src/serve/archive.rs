@@ -1,15 +1,18 @@
-//! Reads the streams in the files of a replica or a backup, without a node.
+//! Works on the streams in the files of a replica or a backup, without a node.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use sinew_store::{Condition, Directory, Store, StoreError, Tables, Vote, Write};
+use sinew_store::{Backup, Condition, Directory, Store, StoreError, Tables, Vote, Write};
 use sinew_stream::{Piece, State};
 use sinew_wire::stream::StoredRun;
 
 use crate::channel::Channel;
 use crate::consensus::files;
+use crate::consensus::prune::prune;
 use crate::error::{LogError, Result};
+use crate::host;
 use crate::machine::{Application, Batch, extent};
 use crate::tables::Failure;
 
@@ -71,6 +74,17 @@ impl Archive {
     }
 }
 
+/// Takes all removed messages out of the new backup in the directory `files`. It blocks. A damaged backup stays as it is,
+/// because a recovery may need every batch that is left.
+pub fn prune_backup(files: &Path, backup: Backup) -> Result<Backup> {
+    if !backup.damage.is_empty() {
+        return Ok(backup);
+    }
+
+    let replayed = Replayed::default();
+    prune(&host::directory(files, None), backup, &replayed, || replayed.state.lock().empty_trash())
+}
+
 #[derive(Debug, Default)]
 struct Replayed {
     state: Mutex<State>,
@@ -104,8 +118,15 @@ impl Application for Replayed {
         Ok(self.state.lock().snapshot())
     }
 
-    fn whole_snapshot(&self, _: &[u8], _: Arc<Tables>) -> Result<Vec<u8>> {
-        Err(LogError::not_running())
+    fn whole_snapshot(&self, snapshot: &[u8], tables: Arc<Tables>) -> Result<Vec<u8>> {
+        let earlier = Self::default();
+        earlier.restore(Some(snapshot), tables, &mut || {})?;
+        let whole = earlier.state.lock().whole_snapshot();
+        earlier.check().map(|()| whole)
+    }
+
+    fn check(&self) -> Result<()> {
+        self.failure.check()
     }
 
     fn next_due(&self) -> Option<u64> {

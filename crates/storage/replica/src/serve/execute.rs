@@ -18,7 +18,7 @@ use super::large;
 use super::local::Local;
 use super::open_changes::Seen;
 use super::pull::{Asker, Pulls};
-use super::schedules;
+use super::{removal, schedules};
 use crate::channel::Channel;
 
 /// Open errands of one node to another. Further ones are declined, and their clients repeat them.
@@ -158,6 +158,7 @@ impl Executor {
             ) => {
                 return self.change_topics(&item, seen.as_deref(), reply);
             }
+            Some(Operation::Remove(name)) => return removal::remove(&self.local, &item, name.clone(), reply),
             Some(Operation::Release { consumer, worker, .. } | Operation::Disconnect { consumer, worker, .. }) => {
                 self.pulls.cancel(consumer, *worker)
             }

@@ -7,13 +7,14 @@ use bytes::Bytes;
 use sinew_stream::{Calendar, ClientId, Piece, Selection};
 use sinew_wire::codec;
 use sinew_wire::stream::{
-    CatalogPage, Fetch, Latest, List, PAGE_BYTES, Page, Rejection, Request, Response, Scan, ScheduleOwner,
-    SchedulePage, Scope, Start, Which,
+    CatalogPage, Fetch, Latest, List, PAGE_BYTES, Page, Rejection, Request, Response, Scan, SchedulePage, Scope, Start,
+    Which,
 };
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::errand::{Answer, Interim};
 use super::local::{Local, POLL_TIME, READ_SLOTS};
+use super::schedules::review;
 use crate::error::LogError;
 
 /// A reader's first page is small, so that its first message comes soon. Many readers want only a few.
@@ -88,9 +89,11 @@ impl Local {
     }
 
     fn schedules(&self, stream: &str, after: u64, max: u32) -> Result<Box<SchedulePage>, Rejection> {
-        let access = self.access();
-        let revocation = |owner: &ScheduleOwner| Some(access.as_ref()?.revocation_of(owner)?.to_string());
-        self.checked(|state| state.schedules(stream, after, max, revocation)).map(Box::new)
+        let date = self.date();
+        let page = self.checked(|state| {
+            state.schedules(stream, after, max, |info, schedule, owner| review(self, date, info, schedule, owner))
+        });
+        page.map(Box::new)
     }
 
     pub(super) async fn catalog(self: Arc<Self>, known: Option<u64>, offset: u64) -> Result<Answer, Rejection> {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use sinew_access::{Operation as Row, Permit, Target};
+use sinew_access::{Operation as Row, Permissions, Permit, Target, Verb};
 use sinew_connection::{Outgoing, clock};
 use sinew_core::{Budget, Reservation};
 use sinew_pubsub::{Fence, Publisher, Run};
@@ -109,6 +109,8 @@ impl StreamSession {
             context: Arc::clone(context),
             client,
             session: host::random(),
+            checked: permit.permissions(),
+            is_narrowed: false,
             permit,
             outbox: outbox.clone(),
             republisher: Republisher::new(&context.pubsub, client.peer).in_order_with(client.instance, &undelivered),
@@ -263,6 +265,10 @@ struct Task {
     client: ClientId,
     session: u64,
     permit: Permit,
+    /// The permissions at their last change.
+    checked: Arc<Permissions>,
+    /// A new `deny` may hide what the client has read, and the client has not been told.
+    is_narrowed: bool,
     outbox: Outbox,
     republisher: Republisher,
     doubts: Doubts,
@@ -331,6 +337,11 @@ impl Task {
         open.generation = self.permit.generation();
         if let Err(rejection) = Gate::new(&self.permit).request(&open.request) {
             return self.outbox.send(open.id, &Response::NotExecuted(rejection), Bytes::new());
+        }
+        // Each reader lists its stream at intervals, and any client repeats a request that is declined.
+        if self.is_narrowed && matches!(open.request, Request::List(_)) && open.request != Request::probe() {
+            self.is_narrowed = false;
+            return self.outbox.send(open.id, &Response::NotExecuted(Rejection::permissions_changed()), Bytes::new());
         }
         self.workers.note(&open.request);
         self.last_errand += 1;
@@ -536,6 +547,11 @@ impl Task {
     }
 
     fn recheck(&mut self) {
+        // Any other loss of a permission refuses the reads that it affects.
+        let earlier = std::mem::replace(&mut self.checked, self.permit.permissions());
+        let has_denies = self.checked.denied(Verb::Read).chain(self.checked.denied(Verb::Subscribe)).next().is_some();
+        self.is_narrowed |= has_denies && !self.checked.includes(&earlier);
+
         for (errand, open) in std::mem::take(&mut self.open) {
             let Err(rejection) = still_allowed(&self.permit, &open) else {
                 self.open.insert(errand, open);

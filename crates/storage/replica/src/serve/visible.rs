@@ -9,6 +9,7 @@ use sinew_wire::stream::{
 };
 
 use super::errand::Answer;
+use super::failure_texts::{append_concealed, conceal_jobs};
 
 /// Returns a request to make in place of answering, if the answer could only tell the client to continue at a topic that
 /// it may not see.
@@ -30,11 +31,18 @@ pub(super) fn filter_answer(
         (Response::Page(page) | Response::Counted(page, _), _) => {
             let (mut allowed, rest) = (BytesMut::new(), &mut answer.entries);
             let found = page.runs.first().map(|run| run.first_seq);
-            page.runs.retain(|run| {
+            page.runs.retain_mut(|run| {
                 let entries = rest.split_to(rest.len().min(run.bytes as usize));
                 // A dead letter has the content of its original, so it needs the permission for both topics.
                 let mut topics = run.label.source.iter().map(|source| &source.0).chain([&run.label.topic]);
-                topics.all(|topic| may_get(topic)).then(|| allowed.extend_from_slice(&entries)).is_some()
+                if !topics.all(|topic| may_get(topic)) {
+                    return false;
+                }
+
+                let start = allowed.len();
+                append_concealed(permit, &run.label, &entries, &mut allowed);
+                run.bytes = (allowed.len() - start) as u32;
+                true
             });
             answer.entries = allowed.freeze();
             let is_search = matches!(request, Request::Select(_, Which::Last(_)));
@@ -55,6 +63,7 @@ pub(super) fn filter_answer(
                 *next = Some((last.topic.clone(), u64::MAX));
             }
         }
+        (Response::Jobs(page), Request::Jobs(query)) => conceal_jobs(permit, &query.consumer, page),
         (Response::Streams(streams, _), Request::List(list)) => {
             filter_streams(permit, list, streams, |stream| &stream.config)?
         }

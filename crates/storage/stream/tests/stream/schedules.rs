@@ -90,8 +90,8 @@ fn schedules_are_listed_in_pages_and_go_with_their_queue() {
         assert_eq!(set(&mut log, name, 1_000), Response::Done);
     }
 
-    let first = log.state.schedules("q", 0, 2, |_| None).unwrap();
-    let second = log.state.schedules("q", first.next.unwrap(), 2, |_| None).unwrap();
+    let first = log.state.schedules("q", 0, 2, |_, _, _| {}).unwrap();
+    let second = log.state.schedules("q", first.next.unwrap(), 2, |_, _, _| {}).unwrap();
     let names: Vec<_> = first.schedules.iter().chain(&second.schedules).map(|it| it.name.as_str()).collect();
     assert_eq!((names, second.next), (vec!["b", "c", "a"], None));
 
@@ -141,7 +141,7 @@ fn the_schedules_of_format_7_are_still_read_and_written() {
     let mut tables = Box::<MemoryTables>::default();
     rows.iter().for_each(|(key, value)| tables.insert(key, value));
     let state = State::restore(&files[1], tables, &mut || {}).unwrap();
-    assert_eq!(["q", "s"].map(|name| state.schedules(name, 0, 9, |_| None).unwrap().schedules.len()), [1, 2]);
+    assert_eq!(["q", "s"].map(|name| state.schedules(name, 0, 9, |_, _, _| {}).unwrap().schedules.len()), [1, 2]);
 }
 
 fn owner(name: &str, kind: OwnerKind) -> ScheduleOwner {
@@ -166,7 +166,7 @@ fn pause(log: &mut TestLog, login: &str) -> usize {
 }
 
 fn owners(state: &State) -> Vec<(Option<String>, bool)> {
-    let page = state.schedules("q", 0, 9, |_| None).unwrap();
+    let page = state.schedules("q", 0, 9, |_, _, _| {}).unwrap();
     page.schedules.iter().map(|schedule| (schedule.owner.clone(), schedule.is_paused())).collect()
 }
 

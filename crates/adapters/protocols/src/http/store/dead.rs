@@ -30,7 +30,8 @@ pub(super) async fn list(store: &StoreClient, Asked { parameters, .. }: Asked) -
     let deadline = Instant::now() + SEARCH_TIME;
     loop {
         // Read as the node, so that a client needs the permission only for the letters that it gets.
-        let (mut rows, next) = backwards(&node, &fetch, letters.is_stale, before, shape).await?;
+        let (mut rows, next) =
+            backwards(&node, &fetch, letters.is_stale, before, shape, |letter| store.conceal_failure(letter)).await?;
         rows.retain(|row| {
             store.may_read_letter(["topic", "source_topic"].map(|field| row.shown[field].as_str().unwrap_or_default()))
         });

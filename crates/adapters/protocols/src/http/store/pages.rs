@@ -92,7 +92,7 @@ pub(super) async fn messages(
     let is_stale = store.is_stale(&info).await;
     let ((rows, next), has_gap) = match start {
         Some(_) => forwards(store, fetch, shape, |_| true).await?,
-        None => (backwards(store, &fetch, info.is_stale, before.unwrap_or(u64::MAX), shape).await?, false),
+        None => (backwards(store, &fetch, info.is_stale, before.unwrap_or(u64::MAX), shape, |_| {}).await?, false),
     };
 
     let mut page = json!({ "messages": shown(rows), "next": next });
@@ -149,6 +149,7 @@ pub(super) async fn backwards(
     stale: bool,
     before: u64,
     shape: Shape,
+    amend: impl Fn(&mut StoredMessage) + Send,
 ) -> Result<Rows, Rejection> {
     let Fetch { stream, stream_id, topics, filtered, from: first, live_after: last, .. } = fetch.clone();
     let scope = Scope { stream, stream_id, topics, filtered };
@@ -156,7 +157,8 @@ pub(super) async fn backwards(
     let (mut rows, mut bytes, deadline) = (Vec::new(), 0, Instant::now() + SEARCH_TIME);
     loop {
         latest.max = u32::try_from(shape.limit - rows.len()).unwrap_or(u32::MAX);
-        let (messages, through) = store.latest(&latest).await?;
+        let (mut messages, through) = store.latest(&latest).await?;
+        messages.iter_mut().for_each(&amend);
         for row in messages.iter().rev().map(|message| shape.row(message)) {
             bytes += row.bytes;
             if bytes > PAGE_BYTES && !rows.is_empty() {

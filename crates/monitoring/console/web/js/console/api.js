@@ -55,9 +55,22 @@ export async function send(method, url, { query = {}, body, headers = {}, also =
   throw new Failure(response.status, error ?? `the node answered with status ${response.status}`);
 }
 
-/** If the login was revoked or changed, starts the page again. That removes all data, and shows the form with the reason. */
+/**
+ * If the login was revoked or changed, or has lost a permission, starts the page again. That removes all data. A login
+ * that is no longer accepted gets the form with the reason.
+ */
 function checkLogin() {
-  send('GET', '/whoami').catch((error) => error.status === 401 && location.reload());
+  get('/whoami').then(
+    (now) => hasLostPermission(now) && location.reload(),
+    (error) => error.status === 401 && location.reload(),
+  );
+}
+
+/** @param {typeof me} now */
+function hasLostPermission({ admin, allowed }) {
+  if (me.admin && !admin) return true;
+  if (!allowed || !me.access_list) return false;
+  return !me.allowed || Object.entries(me.allowed).some(([verb, patterns]) => patterns.some((it) => !allowed[verb].includes(it)));
 }
 
 /** @param {string} url @param {object} [query] @param {AbortSignal} [signal] @returns {Promise<any>} */

@@ -25,7 +25,7 @@ export function schedules(stream, signal) {
     [
       ['Name', (row) => row.name],
       ['When', timing],
-      ['Next', (row) => (row.paused ? 'paused: its owner was revoked' : when(row.next))],
+      ['Next', (row) => (row.paused ? `paused: ${row.pause_reason}` : when(row.next))],
       ['Owner', (row) => (row.owner === undefined ? 'unknown' : (row.owner ?? 'none'))],
       ['Adds', (row) => row.payload?.slice(0, 120) || row.topic, 'fill'],
       ['', (row) => may('manage', stream) && button('Unschedule', () => ask(row.name), 'danger')],

@@ -11,6 +11,7 @@ use sinew_wire::stream::{
 use super::message::StoredMessage;
 use super::requests::{StoreClient, unexpected};
 use super::writes::AppendError;
+use crate::serve::failure_texts::concealed_headers;
 
 /// A dead letter that its client may read or drop.
 #[derive(Debug)]
@@ -27,6 +28,13 @@ impl StoreClient {
         parse_patterns(&topics.map(str::to_owned)).is_ok_and(|topics| {
             self.caller.gate().allows(Row::Read, Target { topics: &topics, ..Target::stream(DEAD_LETTERS) })
         })
+    }
+
+    /// For a letter that was read [as the node](Self::as_node): hides why it has failed, unless the client may know.
+    pub fn conceal_failure(&self, letter: &mut StoredMessage) {
+        if let Some(headers) = concealed_headers(&self.caller.permit, &letter.run.label, &letter.headers) {
+            letter.headers = headers.freeze();
+        }
     }
 
     /// `None` also for a letter that is hidden from the client.

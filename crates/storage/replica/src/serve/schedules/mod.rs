@@ -7,4 +7,5 @@ mod task;
 mod timing;
 
 pub(super) use admit::admit;
+pub(super) use owners::review;
 pub(super) use task::run;

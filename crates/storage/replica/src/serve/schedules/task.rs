@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use sinew_stream::{DueSchedule, Item, Outcome, Selection, Tick};
+use sinew_stream::{DueSchedule, Item, Outcome, SUSPENDED_MS, Selection, Tick};
 use sinew_wire::entry::Entries;
 use sinew_wire::stream::{PAUSED_MS, Page, Rejection, ScheduleOwner};
 use tokio::sync::{Semaphore, oneshot};
@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::warn;
 
-use super::owners::{Standing, standing};
+use super::owners::{Standing, resumption, standing};
 use super::{message, timing};
 use crate::error::LogError;
 use crate::host::HashMap;
@@ -53,7 +53,14 @@ pub(in crate::serve) async fn run(local: Arc<Local>) {
 
         for stream_id in scheduled {
             tasks.entry(stream_id).or_insert_with(|| {
-                let task = Task { local: Arc::clone(&local), stream_id, pause: SHORT_PAUSE, warned: None, swept: None };
+                let task = Task {
+                    local: Arc::clone(&local),
+                    stream_id,
+                    pause: SHORT_PAUSE,
+                    warned: None,
+                    swept: None,
+                    reviewed: (0, 0),
+                };
                 let stop = CancellationToken::new();
                 tokio::spawn(stop.clone().run_until_cancelled_owned(task.run(Arc::clone(&turns))));
                 stop.drop_guard()
@@ -70,6 +77,8 @@ struct Task {
     warned: Option<Instant>,
     /// The generation of the access list whose revocations have paused all schedules that they apply to.
     swept: Option<u64>,
+    /// A generation of the access list, and the number below which no suspended schedule may resume under it.
+    reviewed: (u64, u64),
 }
 
 impl Task {
@@ -79,6 +88,7 @@ impl Task {
             self.pause = SHORT_PAUSE;
             let _the_replica_reports_damage = self.round(&turns).await;
             let _the_replica_reports_damage = self.sweep(&turns).await;
+            let _the_replica_reports_damage = self.resume(&turns).await;
             sleep(self.pause).await;
 
             let next = self.local.state.read().next_tick(self.stream_id);
@@ -135,6 +145,33 @@ impl Task {
         Ok(())
     }
 
+    /// Resumes the suspended schedules that the access list allows again. One that is set again gets a higher number, so
+    /// each needs only one look for each version of the list.
+    async fn resume(&mut self, turns: &Semaphore) -> Result<(), Rejection> {
+        let Some(logins) = self.local.logins.get() else { return Ok(()) };
+        let generation = logins.access.generation();
+        if self.reviewed.0 != generation {
+            self.reviewed = (generation, 0);
+        }
+
+        loop {
+            let _turn = turns.acquire().await;
+            let start = (SUSPENDED_MS, self.reviewed.1);
+            let mut page =
+                self.local.checked(|state| Ok(state.due_schedules(self.stream_id, SUSPENDED_MS, start, PAGE)))?;
+            let Some(next) = page.last().map(|last| last.tick.number + 1) else { return Ok(()) };
+
+            let date = self.local.date();
+            page.retain(|due| standing(&self.local, due.owner.as_ref(), &due.schedule, date).is_permitted());
+            let count = page.len();
+            if self.advance(page).await < count {
+                return Ok(());
+            }
+            self.reviewed.1 = next;
+            tokio::task::yield_now().await;
+        }
+    }
+
     /// Returns how many of them have moved on.
     async fn advance(&mut self, page: Vec<DueSchedule>) -> usize {
         let mut proposed = Vec::new();
@@ -159,8 +196,8 @@ impl Task {
         let date = self.local.date();
 
         let mut entry = BytesMut::new();
-        let standing = standing(&self.local, owner.as_ref(), date);
-        if tick.due == PAUSED_MS || matches!(standing, Standing::Revoked) {
+        let standing = standing(&self.local, owner.as_ref(), &schedule, date);
+        if tick.due == PAUSED_MS || matches!(standing, Standing::Revoked(_)) {
             if tick.due != PAUSED_MS {
                 warn!(
                     stream = tick.stream,
@@ -169,6 +206,11 @@ impl Task {
                 );
             }
             tick.next = Some(PAUSED_MS);
+        } else if tick.due == SUSPENDED_MS {
+            tick.next = Some(if standing.is_permitted() { resumption(&schedule, date)? } else { SUSPENDED_MS });
+        } else if let Standing::Denied(denial) = &standing {
+            warn!(stream = tick.stream, schedule = tick.name, "a schedule is paused, because {denial}");
+            tick.next = Some(SUSPENDED_MS);
         } else if tick.due > date {
             // The clock was set back.
             tick.next = Some(timing::first(&schedule.timing, date)?.min(tick.due));
