@@ -143,6 +143,14 @@ impl Access {
         }
     }
 
+    /// Whether the list gives a login one of these [owners](Permissions::consumer_owners).
+    pub fn has_consumer_owner(&self, login: &str, owners: &[String]) -> bool {
+        self.signed().is_some_and(|signed| {
+            let permissions = signed.list().permissions_of(login.into(), ClientId::Any);
+            permissions.consumer_owners().any(|own| owners.iter().any(|owner| owner == own))
+        })
+    }
+
     /// Whether `user` logs in with a password. Checking such a login means hashing the password, which can take a tenth
     /// of a second.
     pub fn has_password(&self, user: &str) -> bool {
@@ -585,7 +593,9 @@ impl List {
             });
 
         let caveat = self.caveat(client);
-        checked.map_or_else(|refusal| (false, refusal + caveat), |()| (true, reasons.join("; ") + caveat))
+        let as_owner = self.permissions_of(client, ClientId::Any).grants(operation, Target { is_own: true, ..target });
+        let exception = if as_owner { ", unless the login or its role has created this consumer" } else { "" };
+        checked.map_or_else(|refusal| (false, refusal + exception + caveat), |()| (true, reasons.join("; ") + caveat))
     }
 
     fn caveat(&self, client: Who<'_>) -> &'static str {

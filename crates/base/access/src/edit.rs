@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use sinew_wire::PeerId;
 
-use crate::entry::{ANONYMOUS_ROLE, Client, Entry, InviteScope, Line, Revoked};
+use crate::entry::{ANONYMOUS_ROLE, Client, Entry, InviteScope, Line, Revoked, Rotation};
 use crate::error::{Error, ensure, invalid};
 use crate::issuer::tls_id;
 use crate::list::List;
@@ -27,7 +27,8 @@ impl Client {
 
 impl List {
     /// Adds a client, or replaces its permissions and password. Fails if the credential is revoked, or would replace a
-    /// key or another kind of login. A client whose credential stays also keeps its [`Client::rotation`].
+    /// key or another kind of login. A client whose credential stays also keeps its [`Client::rotation`], and one
+    /// that gets another password keeps its id.
     pub fn grant(&self, name: &Name, client: &Client) -> Result<Self, Error> {
         self.grant_all(&[(name.clone(), client.clone())])
     }
@@ -44,6 +45,7 @@ impl List {
                     client.rotation.clone_from(&old.rotation);
                 }
                 Some((_, Entry::Client(_, old))) if old.credential.is_password() && client.credential.is_password() => {
+                    client.rotation = Some(Box::new(Rotation { login_id: old.id(name), previous: None }));
                 }
                 Some((_, Entry::Client(_, old))) if old.rotation.is_some() => return Err(has_other_key(&id)),
                 _ => self.check_key(&id, client.credential.id(name))?,

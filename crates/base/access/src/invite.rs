@@ -5,13 +5,17 @@ use std::str::FromStr;
 use sinew_wire::PeerId;
 
 use crate::certificate::Certificate;
-use crate::crypto::{MAX_CODE_BYTES, SecretKey, decode_code, encode_code};
+use crate::crypto::{Hash, MAX_CODE_BYTES, SecretKey, decode_code, encode_code};
 use crate::error::{Error, ensure, within};
 use crate::head::Version;
 use crate::realm::Realm;
 use crate::text::{Name, Timestamp, is_word};
 
 const PREFIX: &str = "sinew1";
+
+/// Where the seed of an expiring invite has its date and its check. The 176 bits before them are random.
+const DATE_AT: usize = 22;
+const CHECK_AT: usize = 27;
 
 /// A secret that issues certificates, with all that a new machine needs to find and trust the realm.
 ///
@@ -43,6 +47,23 @@ impl Invite {
         let invite = Self { secret, realm, version, addresses };
         within("characters in an invite with these addresses", invite.reveal().len(), MAX_CODE_BYTES)?;
         Ok(invite)
+    }
+
+    /// The key for an invite that expires. The date is part of the seed, so releases that do not know it read the invite too.
+    pub fn expiring_key(mut seed: [u8; 32], until: Timestamp) -> SecretKey {
+        seed[DATE_AT..CHECK_AT].copy_from_slice(&until.unix().to_be_bytes()[3..]);
+        let check = Hash::of(&[b"sinew invite until 1\n", &seed[..CHECK_AT]]);
+        seed[CHECK_AT..].copy_from_slice(&check.0[..32 - CHECK_AT]);
+        SecretKey::from_seed(seed)
+    }
+
+    /// The date of its [key](Self::expiring_key), if that has one. Informational: nodes go by the invite's line.
+    pub fn until(&self) -> Option<Timestamp> {
+        let seed = self.secret.seed();
+        let seconds = seed[DATE_AT..CHECK_AT].iter().fold(0, |seconds, byte| (seconds << 8) | u64::from(*byte));
+
+        let until = Timestamp::from_unix(seconds);
+        (Self::expiring_key(*seed, until).seed() == seed).then_some(until)
     }
 
     /// The public key, which the invite's line holds.

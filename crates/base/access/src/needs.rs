@@ -23,6 +23,8 @@ pub struct Target<'a> {
     pub consumer: &'a str,
     /// Whether the request has come on a subject of JetStream, which was itself checked against the denies.
     pub is_jetstream: bool,
+    /// Whether the consumer has one of the client's [owners](Permissions::consumer_owners). The caller must see to that.
+    pub is_own: bool,
 }
 
 impl<'a> Target<'a> {
@@ -31,7 +33,7 @@ impl<'a> Target<'a> {
 
     /// A stream.
     pub const fn stream(stream: &'a str) -> Self {
-        Self { name: "", topics: &[], stream, consumer: "*", is_jetstream: false }
+        Self { name: "", topics: &[], stream, consumer: "*", is_jetstream: false, is_own: false }
     }
 
     /// A topic or service. The topic of a key also tells its bucket.
@@ -76,6 +78,12 @@ impl Permissions {
             true => self.waive_allow(self.check(Verb::Subscribe, topic)).allowed,
             false => self.may_read(topic),
         }
+    }
+
+    /// Whether the client may use this consumer only because it may read its topics, although its line has `consume`.
+    pub fn takes_as_reader(&self, stream: &str, consumer: &str) -> bool {
+        self.consumer_owners().next().is_some()
+            && matches!(self.check(Verb::Consume, &format!("{stream}.{consumer}")).reason, Reason::NotAllowed(_))
     }
 
     pub(crate) fn walk<E>(&self, operation: Operation, target: Target<'_>, visit: Visit<'_, E>) -> Result<(), E> {
@@ -128,7 +136,10 @@ impl Permissions {
             Need::Consume => {
                 let name = format!("{}.{}", target.stream, target.consumer);
                 let by_name = self.check(Verb::Consume, &name);
-                let by_reading = self.consumes_by_reading(target.topics);
+                let as_reader = !target.topics.is_empty()
+                    && self.takes_as_reader(target.stream, target.consumer)
+                    && (target.is_own || self.shares_consumer(target.stream, target.consumer, target.topics));
+                let by_reading = as_reader || self.consumes_by_reading(target.topics);
                 let is_waived = by_reading && self.lists(Verb::Consume);
                 visit(Verb::Consume, &name, if is_waived { self.waive_allow(by_name) } else { by_name })?;
 

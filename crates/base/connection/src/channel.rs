@@ -17,6 +17,8 @@ use crate::greet::Greeting;
 pub struct Channel {
     /// The authenticated peer.
     pub peer: PeerId,
+    /// What the peer supports, if the dialer has set it. The greeting of a channel does not tell.
+    pub features: Features,
     /// The sending half.
     pub sender: ChannelSender,
     /// The receiving half.
@@ -51,7 +53,8 @@ impl Channel {
     pub fn new(greeting: Greeting, closed: CancellationToken) -> Self {
         let (peer, (reader, writer)) = (greeting.peer, greeting.finish());
         let sender = ChannelSender { writer, queued: BytesMut::new(), closed: closed.clone() };
-        Self { peer, sender, receiver: ChannelReceiver { reader, assembler: Assembler::default(), closed } }
+        let receiver = ChannelReceiver { reader, assembler: Assembler::default(), closed };
+        Self { peer, features: Features::default(), sender, receiver }
     }
 }
 

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use sinew_connection::{ChannelReceiver, ChannelSender};
-use sinew_wire::PeerId;
 use sinew_wire::round_trip::patience;
+use sinew_wire::{Features, PeerId};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 use tokio::time::sleep;
 
@@ -50,13 +50,15 @@ pub struct Channel {
     /// Messages from it.
     pub rx: mpsc::Receiver<Bytes>,
     pub(crate) rest: Rest,
+    /// What the other node supports, if this one has dialled it.
+    pub(crate) features: Features,
 }
 
 impl Channel {
     /// `slot` is released when the link closes.
     pub(crate) fn over(link: sinew_connection::Channel, slot: Option<OwnedSemaphorePermit>) -> Self {
         let ((tx, outgoing), (incoming, rx)) = (mpsc::channel(QUEUE), mpsc::channel(QUEUE));
-        let sinew_connection::Channel { peer, sender, receiver } = link;
+        let sinew_connection::Channel { peer, features, sender, receiver } = link;
         let rest = Rest::default();
         let resting = rest.0.subscribe();
         tokio::spawn(async move {
@@ -66,7 +68,7 @@ impl Channel {
                 () = read(receiver, incoming, resting) => {}
             }
         });
-        Self { peer, tx, rx, rest }
+        Self { peer, tx, rx, rest, features }
     }
 
     pub(crate) async fn send_bytes(&self, message: impl Into<Bytes>) -> Result<()> {

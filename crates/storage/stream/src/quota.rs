@@ -31,6 +31,12 @@ impl Account {
 }
 
 impl State {
+    /// The login of the [`Account`] that has created a consumer, if it had one. Fails if there is no such consumer.
+    pub fn owner_of_consumer(&self, named: &ConsumerRef) -> Result<Option<&str>, Rejection> {
+        let consumer = self.with_id_and_name(named.stream_id, &named.stream)?.consumers.get(&named.name);
+        Ok(consumer.ok_or_else(|| Rejection::NoSuchConsumer(named.name.clone()))?.login.as_deref())
+    }
+
     /// Fails if the operation would take the login past a quota.
     pub(crate) fn check_quotas(&self, operation: &Operation, account: &Account) -> Result<Option<Gain>, Rejection> {
         match operation {

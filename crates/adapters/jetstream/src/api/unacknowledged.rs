@@ -55,5 +55,5 @@ fn may_consume(call: &Call<'_>, stream: &StreamDetails, config: &ConsumerConfig)
     let topics: Vec<_> = consumer.topics.iter().filter_map(|topic| Pattern::parse(topic).ok()).collect();
     let target =
         Target { topics: &topics, consumer: &consumer.name, is_jetstream: true, ..Target::stream(&consumer.stream) };
-    permit.is_unrestricted() || permit.permissions().grants(Operation::AddConsumer, target)
+    permit.is_unrestricted() || permit.permissions().grants(Operation::AddConsumer, Target { is_own: true, ..target })
 }

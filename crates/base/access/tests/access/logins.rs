@@ -108,8 +108,9 @@ fn a_replaced_password_disconnects_its_clients() {
     let client =
         Client { credential, rotation: None, role: Some(name("r")), rules: Rules::default(), plain: false, user: None };
     change(&mut node, |list| list.grant(&name("a"), &client));
-    assert_eq!(node.access().readmit(&connected, at(0)).refusal(), Some(Refusal::WrongLogin));
-    node.access().admit(&Login::Secret { name: "a", secret: &secret }, Encrypted, at(0)).unwrap();
+    assert_eq!(node.access().readmit(&connected, at(0)).refusal(), Some(Refusal::Replaced));
+    let returned = node.access().admit(&Login::Secret { name: "a", secret: &secret }, Encrypted, at(0)).unwrap();
+    assert_eq!(returned.id(), connected.id());
     fails(list("clients.a = { key = '@1' }").grant(&name("a"), &client), "another key");
 }
 

@@ -4,6 +4,7 @@ mod admission;
 mod claims;
 mod decoders;
 mod devices;
+mod ended;
 mod formats;
 mod issuers;
 mod join_files;

@@ -49,6 +49,35 @@ fn read_and_consume_follow_subscribe_unless_a_line_has_them() {
 }
 
 #[test]
+fn an_owner_in_consume_allows_only_own_consumers_queues_and_managed_streams() {
+    let line = permissions(r#"subscribe = ["o.>", "$queue.q.>"], manage = ["m"], consume = ["$own.{name}"]"#);
+    assert_eq!(line.consumer_owners().collect::<Vec<_>>(), ["$own.a"]);
+
+    // What it may do with another's consumer, and with its own.
+    for (stream, consumer, topic, expected) in [
+        ("o", "c", "o.>", [false, true]),
+        ("o", "workers", "o.>", [false, true]),
+        ("o", "workers", "$queue.q.>", [false, true]),
+        ("hr", "a", "hr.>", [false, false]),
+        ("q", "workers", "$queue.q.>", [true, true]),
+        ("r", "workers", "$queue.r.>", [false, false]),
+        ("m", "c", "o.>", [true, true]),
+        ("m", "c", "hr.>", [false, false]),
+    ] {
+        let topics = [topic.parse().unwrap()];
+        let target = |is_own| Target { topics: &topics, consumer, is_own, ..Target::stream(stream) };
+        let allowed = [false, true].map(|is_own| line.grants(Operation::Consume, target(is_own)));
+        assert_eq!(allowed, expected, "{stream}.{consumer} on {topic}");
+    }
+
+    let topics = ["o.>".parse().unwrap()];
+    let own = Target { topics: &topics, consumer: "c", is_own: true, ..Target::stream("o") };
+    for fields in [r#"consume = []"#, r#"consume = ["$own.{name}"], deny = { consume = [">"] }"#] {
+        assert!(!permissions(&format!("role = 'base', {fields}")).grants(Operation::Consume, own), "{fields}");
+    }
+}
+
+#[test]
 fn a_stored_list_with_the_fields_of_0_1_3_is_written_as_it_was_read() {
     let stored = include_str!("stored/rights.toml");
     let list: List = stored.parse().unwrap();

@@ -33,7 +33,8 @@ pub(crate) fn open<'a>(
         let link = context.overlay.links().dial_channel(peer, context.socket_of(&member), needs_listener(name)).await;
         let link = link.map_err(ChannelError::Unreachable)?;
         let greeting = Greeting::new(link, config.handshake_timeout);
-        Channel::open(greeting, &config.realm, name, member.gone.child_token()).await.map_err(|end| match end {
+        let opened = Channel::open(greeting, &config.realm, name, member.gone.child_token()).await;
+        opened.map(|channel| Channel { features: member.features(), ..channel }).map_err(|end| match end {
             End::Goodbye(Refusal::Unavailable(_)) => ChannelError::Unsupported,
             end => ChannelError::Unreachable(end.to_string()),
         })

@@ -5,7 +5,7 @@ use sinew_stream::{Routes, parse_all, parse_patterns};
 use sinew_topic::{Pattern, validate_topic};
 use sinew_wire::stream::{
     ConsumerRef, DEAD_LETTERS, DEAD_PREFIX, Feed, Import, ImportedState, Operation, Purge, Put, Rejection, Request,
-    Rollup, Schedule, Scope, Start, StreamConfig, StreamDefinition, Verdict, Which, check_name,
+    Response, Rollup, Schedule, Scope, Start, StreamConfig, StreamDefinition, Verdict, Which, check_name,
 };
 
 /// Checks the requests of one client, and records its refusals. It also validates their names.
@@ -14,11 +14,27 @@ pub(super) struct Gate<'a> {
     pub(super) permit: &'a Permit,
     /// See [`Target::is_jetstream`].
     pub(super) is_jetstream: bool,
+    /// Whether the errand will be [restricted](super::own_consumers::restricted) to the client's own consumers.
+    pub(super) is_restricted: bool,
 }
 
 impl<'a> Gate<'a> {
     pub(super) const fn new(permit: &'a Permit) -> Self {
-        Self { permit, is_jetstream: false }
+        Self { permit, is_jetstream: false, is_restricted: false }
+    }
+
+    /// Leaves it to the leader to check who owns a consumer.
+    pub(super) const fn restricted(self) -> Self {
+        Self { is_restricted: true, ..self }
+    }
+
+    /// Records it on the client's node if the leader has found that a consumer has another owner.
+    pub(super) fn note_response(self, response: &Response, check: impl FnOnce(Self) -> Result<(), Rejection>) {
+        if matches!(response, Response::NotExecuted(Rejection::Denied(_)))
+            && self.permit.permissions().consumer_owners().next().is_some()
+        {
+            let _recorded = check(Self { is_restricted: false, ..self });
+        }
     }
 
     pub(super) fn request(self, request: &Request) -> Result<(), Rejection> {
@@ -37,7 +53,8 @@ impl<'a> Gate<'a> {
             Request::Pull(pull) => self.on_consumer(Row::Consume, &pull.consumer),
             Request::Jobs(query) => {
                 let row = if self.grants(Row::ListJobs, &query.consumer) { Row::ListJobs } else { Row::Consume };
-                self.on_consumer(row, &query.consumer)
+                // Any replica answers it, without a look at the consumer's owner.
+                Self { is_restricted: false, ..self }.on_consumer(row, &query.consumer)
             }
             Request::Get { topic, .. } => self.read(topic),
             // Publishers need the listings too, and they hold no messages. Their answers are filtered.
@@ -106,7 +123,7 @@ impl<'a> Gate<'a> {
                 definition
                     .replaces
                     .iter()
-                    .try_for_each(|old| self.on_topics(Row::AddConsumer, target_of(consumer), old))
+                    .try_for_each(|old| self.on_topics(Row::AddConsumer, self.target_of(consumer), old))
             }
             Operation::Order(consumer, _) => self.on_consumer(Row::AddConsumer, consumer),
             Operation::Dismiss(consumer) => self.on_consumer(Row::Dismiss, consumer),
@@ -150,13 +167,13 @@ impl<'a> Gate<'a> {
     pub(super) fn on_consumer(self, row: Row, consumer: &ConsumerRef) -> Result<(), Rejection> {
         check_name(&consumer.stream)?;
         check_name(&consumer.name)?;
-        self.on_topics(row, target_of(consumer), &consumer.topics)
+        self.on_topics(row, self.target_of(consumer), &consumer.topics)
     }
 
     /// Whether a closed list would allow it. Records nothing.
     pub(super) fn grants(self, row: Row, consumer: &ConsumerRef) -> bool {
         parse_patterns(&consumer.topics).is_ok_and(|topics| {
-            let target = Target { topics: &topics, is_jetstream: self.is_jetstream, ..target_of(consumer) };
+            let target = Target { topics: &topics, is_jetstream: self.is_jetstream, ..self.target_of(consumer) };
             self.permit.permissions().grants(row, target)
         })
     }
@@ -169,6 +186,12 @@ impl<'a> Gate<'a> {
 
     pub(super) fn on_topics(self, row: Row, target: Target<'_>, topics: &[String]) -> Result<(), Rejection> {
         Ok(self.check(row, Target { topics: &parse_patterns(topics)?, ..target })?)
+    }
+
+    /// While the list is open the leader checks nothing, so each consumer is recorded as one that may be refused.
+    fn target_of(self, consumer: &ConsumerRef) -> Target<'_> {
+        let is_own = self.is_restricted && self.permit.is_enforced();
+        Target { consumer: &consumer.name, is_own, ..Target::stream(&consumer.stream) }
     }
 
     fn on_scope(self, row: Row, scope: &Scope) -> Result<(), Rejection> {
@@ -305,10 +328,6 @@ impl<'a> Gate<'a> {
             self.on_stream(Row::Purge, source.filter(|name| check_name(name).is_ok()).unwrap_or(DEAD_LETTERS))
         })
     }
-}
-
-fn target_of(consumer: &ConsumerRef) -> Target<'_> {
-    Target { consumer: &consumer.name, ..Target::stream(&consumer.stream) }
 }
 
 fn check_topic(topic: &str) -> Result<(), Rejection> {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use sinew_access::Permit;
+use sinew_access::{Operation as Row, Permit};
 use sinew_connection::clock;
 use sinew_stream::Item;
 use sinew_wire::PeerId;
@@ -20,6 +20,7 @@ use super::authorize::Gate;
 use super::context::{CLEANUP_TIME, Context, REQUEST_OVERHEAD};
 use super::errand::{Answer, Errand, accepted};
 use super::lookups;
+use super::own_consumers::restricted;
 use super::quotas;
 use super::republish::Republisher;
 use super::visible::filter_answer;
@@ -87,7 +88,7 @@ impl Caller {
     }
 
     async fn answer(&self, request: &Request, bound: Bound) -> Result<Answer, Rejection> {
-        self.gate().request(request)?;
+        self.gate().restricted().request(request)?;
         let generation = self.permit.generation();
         let answer = match request.clone() {
             Request::Prepare { replicas, without, .. } => {
@@ -97,13 +98,13 @@ impl Caller {
             read => self.send(bound.errand(read), Bytes::new()).await,
         };
         if self.permit.generation() != generation {
-            self.gate().request(request)?;
+            self.gate().restricted().request(request)?;
         }
         Ok(answer)
     }
 
     pub(super) const fn gate(&self) -> Gate<'_> {
-        Gate { permit: &self.permit, is_jetstream: self.is_jetstream }
+        Gate { permit: &self.permit, is_jetstream: self.is_jetstream, is_restricted: false }
     }
 
     /// Executes an operation that carries no message.
@@ -149,9 +150,9 @@ impl Caller {
 
     /// Like [`Self::store`], for entries that the live subscribers already have. Cancel safe, but it may be executed.
     pub async fn write(&self, operation: Operation, entries: Bytes) -> Result<Response, Rejection> {
-        self.gate().operation(&operation)?;
+        self.gate().restricted().operation(&operation)?;
 
-        let answer = if lookups::is_needed(self.gate(), &operation) {
+        let answer = if lookups::is_needed(self.gate().restricted(), &operation) {
             self.propose_checked(operation).await?
         } else {
             let item = Item::Unnumbered(self.peer, operation).with_owner(|| self.context.local.owner(&self.permit));
@@ -181,10 +182,18 @@ impl Caller {
     /// Boxed, so that an append does not pay for its size, and other crates do not compile it again.
     fn propose_checked(&self, operation: Operation) -> BoxFuture<'_, Result<Answer, Rejection>> {
         let item = move |operation| Item::Unnumbered(self.peer, operation);
-        Box::pin(lookups::propose(self.gate(), operation, &self.context.router, item))
+        Box::pin(lookups::propose(self.gate().restricted(), operation, &self.context.router, item))
     }
 
     async fn send(&self, errand: Errand, entries: Bytes) -> Answer {
-        self.context.router.ask(errand, entries).await
+        let errand = restricted(&self.permit, errand);
+        let claimed =
+            if let Errand::AsOwner { ownership, .. } = &errand { ownership.consumers.first().cloned() } else { None };
+
+        let answer = self.context.router.ask(errand, entries).await;
+        if let Some(consumer) = claimed {
+            self.gate().note_response(&answer.response, |gate| gate.on_consumer(Row::Consume, &consumer));
+        }
+        answer
     }
 }

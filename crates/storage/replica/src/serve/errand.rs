@@ -53,6 +53,20 @@ pub(super) enum Errand {
     FetchMarked(Fetch),
     /// A fetch of at most this many runs.
     FetchFew(Fetch, u32),
+    /// Like `Propose`, or with a wait like `Take`, unless a consumer has another owner. Release 0.2.0 does not know it.
+    AsOwner {
+        item: Item,
+        wait_ms: Option<u32>,
+        ownership: Box<Ownership>,
+    },
+}
+
+/// The consumers that a login may use only if they belong to one of its owners.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Ownership {
+    pub(super) login: String,
+    pub(super) owners: Vec<String>,
+    pub(super) consumers: Vec<ConsumerRef>,
 }
 
 impl Errand {
@@ -78,6 +92,7 @@ impl Errand {
             },
             Self::Read(_)
             | Self::ProposeIf(..)
+            | Self::AsOwner { .. }
             | Self::Catalog { .. }
             | Self::Ages { .. }
             | Self::LastSession(_)

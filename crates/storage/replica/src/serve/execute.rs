@@ -127,6 +127,14 @@ impl Executor {
             {
                 return self.give_back(consumer.clone(), item.clone(), reply);
             }
+            Errand::AsOwner { item, wait_ms, ownership } => {
+                let errand = match (self.local.check_ownership(&item, &ownership), item, wait_ms) {
+                    (Err(rejection), ..) => return reply.send(rejection),
+                    (Ok(()), Item::Pull(pull), Some(wait_ms)) => Errand::Take(pull, wait_ms),
+                    (Ok(()), item, _) => Errand::Propose(item),
+                };
+                return self.execute(errand, entries, asker, reply);
+            }
             Errand::Propose(item) => (item, None),
             Errand::ProposeIf(item, seen) => (item, Some(seen)),
         };
@@ -211,7 +219,7 @@ impl Executor {
     }
 
     /// Executes the errands of another node until the channel closes.
-    pub(super) async fn serve(self: Arc<Self>, Channel { peer, tx, mut rx, rest }: Channel) {
+    pub(super) async fn serve(self: Arc<Self>, Channel { peer, tx, mut rx, rest, .. }: Channel) {
         let (answers, mut answered) = answer_queue(MAX_CHANNEL_ERRANDS);
         let receive = async {
             while let Some(message) = rx.recv().await {

@@ -13,7 +13,7 @@ use super::context::Context;
 use super::errand::{Answer, Errand};
 use super::open_changes::CHANGED;
 use super::route::Router;
-use super::{consumer_change, quotas, stream_change};
+use super::{consumer_change, own_consumers, quotas, stream_change};
 
 /// How often, and after which pause, a change is checked while others change its stream. Then it is declined.
 const ATTEMPTS: usize = 200;
@@ -37,7 +37,7 @@ pub(super) async fn propose(
     for _ in 0..ATTEMPTS {
         let errand = match stream_change::check(gate, &operation, router).await? {
             Some(seen) => Errand::ProposeIf(item.clone(), Box::new(seen)),
-            None => Errand::Propose(item.clone()),
+            None => own_consumers::restricted(gate.permit, Errand::Propose(item.clone())),
         };
 
         let answer = router.ask(errand, Bytes::new()).await;

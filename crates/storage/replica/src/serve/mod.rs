@@ -41,6 +41,7 @@ mod open_changes;
 mod ordered;
 mod orphans;
 mod outbox;
+mod own_consumers;
 mod plain;
 mod probe;
 mod pull;

@@ -9,7 +9,7 @@ use futures::FutureExt;
 use parking_lot::Mutex;
 use sinew_stream::Item;
 use sinew_wire::stream::{self, Rejection, Request, Response};
-use sinew_wire::{Cause, PeerId};
+use sinew_wire::{Cause, Features, PeerId};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
@@ -18,6 +18,7 @@ use super::errand::{Answer, Errand, Reply};
 use super::execute::{Executor, INTERIM, MAX_CHANNEL_ERRANDS, REST, allows_rest, channel_message};
 use super::large;
 use super::local::Local;
+use super::own_consumers::unknown_to_leader;
 use super::pull::Asker;
 use super::read::may_be_stale;
 use crate::bugs::Bug;
@@ -88,8 +89,13 @@ impl Router {
 
     /// Repeats an idempotent item while the log is unavailable.
     pub(super) async fn propose_until_applied(&self, item: Item) {
+        self.ask_until_applied(Errand::Propose(item)).await;
+    }
+
+    /// The same for an errand that proposes such an item.
+    pub(super) async fn ask_until_applied(&self, errand: Errand) {
         loop {
-            match self.ask(Errand::Propose(item.clone()), Bytes::new()).await.response {
+            match self.ask(errand.clone(), Bytes::new()).await.response {
                 Response::Interrupted | Response::NotExecuted(Rejection::Unavailable(_)) => {}
                 _ => return,
             }
@@ -101,9 +107,11 @@ impl Router {
     pub(super) fn send(&self, errand: Errand, entries: Bytes, reply: Reply) {
         let local = &self.executor.local;
         let (is_here, target) = match &errand {
-            Errand::Propose(_) | Errand::ProposeIf(..) | Errand::Take(..) | Errand::Ages { .. } => {
-                (local.is_leading(), Target::Leader)
-            }
+            Errand::Propose(_)
+            | Errand::ProposeIf(..)
+            | Errand::AsOwner { .. }
+            | Errand::Take(..)
+            | Errand::Ages { .. } => (local.is_leading(), Target::Leader),
             Errand::Read(request) if may_be_stale(request) => (local.has_replica(), Target::AnyReplica),
             Errand::FetchMarked(_) | Errand::FetchFew(..) => (local.has_replica(), Target::AnyReplica),
             Errand::KnownTopics { .. } | Errand::KnownRows { .. } => (true, Target::AnyReplica),
@@ -205,7 +213,7 @@ impl Forwarder {
     }
 
     /// Returns when the channel is no longer useful. Its open errands are then interrupted.
-    async fn forward(&mut self, mut first: Option<Queued>, Channel { peer, tx, mut rx, rest }: Channel) {
+    async fn forward(&mut self, mut first: Option<Queued>, Channel { peer, tx, mut rx, rest, features }: Channel) {
         let open = Mutex::new(HashMap::<u64, Reply>::default());
         // The open errands that a working leader answers at once.
         let prompt = Mutex::new(BTreeSet::new());
@@ -221,7 +229,13 @@ impl Forwarder {
                     tokio::task::yield_now().await;
                 }
 
-                if matches!(errand, Errand::Propose(_))
+                if let Errand::AsOwner { ownership, .. } = &errand
+                    && !features.contains(Features::RELEASE_0_3_0)
+                {
+                    reply.send(unknown_to_leader(ownership));
+                    continue;
+                }
+                if matches!(errand, Errand::Propose(_) | Errand::AsOwner { .. })
                     && let Err(rejection) = large::admit(&entries)
                 {
                     reply.send(rejection);
@@ -239,12 +253,17 @@ impl Forwarder {
                     rest.set(false);
                 }
 
-                let may_wait =
-                    matches!(errand, Errand::Propose(Item::Pull(_)) | Errand::Take(..) | Errand::Catalog { .. });
+                let may_wait = matches!(
+                    errand,
+                    Errand::Propose(Item::Pull(_))
+                        | Errand::AsOwner { item: Item::Pull(_), .. }
+                        | Errand::Take(..)
+                        | Errand::Catalog { .. }
+                );
                 if self.target == Target::Leader && !may_wait {
                     prompt.lock().insert(id);
                 }
-                if let Errand::Propose(item) | Errand::ProposeIf(item, _) = &errand
+                if let Errand::Propose(item) | Errand::ProposeIf(item, _) | Errand::AsOwner { item, .. } = &errand
                     && (item.is_unnumbered() || matches!(item, Item::Copy(..)))
                 {
                     unnumbered.lock().insert(id);
@@ -294,7 +313,10 @@ impl Forwarder {
         let mut open = open.into_inner();
         open.retain(|id, _| unnumbered.lock().contains(id));
         if !open.is_empty() {
-            tokio::spawn(tokio::time::timeout(LAST_ANSWERS, take_last_answers(Channel { peer, tx, rx, rest }, open)));
+            tokio::spawn(tokio::time::timeout(
+                LAST_ANSWERS,
+                take_last_answers(Channel { peer, tx, rx, rest, features }, open),
+            ));
         }
     }
 }

@@ -28,6 +28,7 @@ use super::large;
 use super::late::{LATE, has_moved_on};
 use super::lookups;
 use super::outbox::Outbox;
+use super::own_consumers::restricted;
 use super::probe::probe;
 use super::quotas;
 use super::republish::{Republisher, Undelivered, topics_of};
@@ -335,7 +336,7 @@ impl Task {
 
     fn request(&mut self, mut open: Box<Open>) {
         open.generation = self.permit.generation();
-        if let Err(rejection) = Gate::new(&self.permit).request(&open.request) {
+        if let Err(rejection) = Gate::new(&self.permit).restricted().request(&open.request) {
             return self.outbox.send(open.id, &Response::NotExecuted(rejection), Bytes::new());
         }
         // Each reader lists its stream at intervals, and any client repeats a request that is declined.
@@ -356,12 +357,12 @@ impl Task {
                 let session = self.session;
                 let item = move |operation| Item::Write { client, session, sequence, operation };
 
-                if lookups::is_needed(Gate::new(&self.permit), &operation) {
+                if lookups::is_needed(Gate::new(&self.permit).restricted(), &operation) {
                     // The log declines the writes that overtake this one, and the client repeats them.
                     let context = Arc::clone(&self.context);
                     let permit = self.permit.clone();
                     return reply.spawn(async move {
-                        lookups::propose(Gate::new(&permit), operation, &context.router, item).await
+                        lookups::propose(Gate::new(&permit).restricted(), operation, &context.router, item).await
                     });
                 }
 
@@ -394,7 +395,7 @@ impl Task {
             Request::List(_) if request == Request::probe() => return reply.spawn(probe(Arc::clone(&self.context))),
             read => Errand::Read(read),
         };
-        self.context.router.send(errand, entries, reply);
+        self.context.router.send(restricted(&self.permit, errand), entries, reply);
     }
 
     fn caller(&self) -> Caller {
@@ -404,6 +405,7 @@ impl Task {
 
     fn answer(&mut self, errand: u64, mut answer: Answer) {
         let Some(mut open) = self.open.remove(&errand) else { return };
+        Gate::new(&self.permit).note_response(&answer.response, |gate| gate.request(&open.request));
         let allowed =
             still_allowed(&self.permit, &open).and_then(|()| filter_answer(&self.permit, &open.request, &mut answer));
         let answer = match allowed {
@@ -595,7 +597,8 @@ impl Task {
         let items = endings.map(|ending| Item::Unnumbered(self.client.peer, ending));
         let items: Vec<_> = items.chain((closed && self.has_written).then_some(Item::Closed(self.client))).collect();
         let router = &self.context.router;
-        let endings = futures::future::join_all(items.into_iter().map(|item| router.propose_until_applied(item)));
+        let errands = items.into_iter().map(|item| restricted(&self.permit, Errand::Propose(item)));
+        let endings = futures::future::join_all(errands.map(|errand| router.ask_until_applied(errand)));
         let messages = async {
             while self.republisher.is_blocked() {
                 self.republisher.advance().await;
@@ -631,5 +634,9 @@ fn still_allowed(permit: &Permit, open: &Open) -> Result<(), Rejection> {
             | Request::Scan(_)
             | Request::Jobs(_)
     );
-    if is_read && open.generation != permit.generation() { Gate::new(permit).request(&open.request) } else { Ok(()) }
+    if is_read && open.generation != permit.generation() {
+        Gate::new(permit).restricted().request(&open.request)
+    } else {
+        Ok(())
+    }
 }

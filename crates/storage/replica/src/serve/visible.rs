@@ -23,10 +23,8 @@ pub(super) fn filter_answer(
     }
 
     let permissions = permit.permissions();
-    let may_get = |topic: &str| match request {
-        Request::Pull(_) => permissions.may_take(topic),
-        _ => permissions.may_read(topic),
-    };
+    let is_worker = matches!(request, Request::Pull(pull) if !permissions.takes_as_reader(&pull.consumer.stream, &pull.consumer.name));
+    let may_get = |topic: &str| if is_worker { permissions.may_take(topic) } else { permissions.may_read(topic) };
     match (&mut answer.response, request) {
         (Response::Page(page) | Response::Counted(page, _), _) => {
             let (mut allowed, rest) = (BytesMut::new(), &mut answer.entries);
