@@ -2,11 +2,15 @@
 
 use std::fmt;
 use std::io::{self, IsTerminal, Write};
+use std::time::Duration;
 
 use serde::Serialize;
 
 use crate::cli::Common;
 use crate::{escape, stdout};
+
+/// How long a pipe's reader is watched after a secret was written. One that is still there then may read it later.
+const SECRET_WATCH: Duration = Duration::from_secs(1);
 
 /// The output mode of a command.
 #[derive(Debug, Clone, Copy)]
@@ -34,6 +38,18 @@ impl Output {
     /// work and keeps its exit code.
     pub(crate) fn result(self, value: &impl Serialize, words: impl fmt::Display) -> io::Result<()> {
         stdout::unless_closed(self.item(value, words))
+    }
+
+    /// A result that is shown only once, such as a new password. Fails with `remedy` if it cannot be written, or if the
+    /// reader of a pipe leaves without it.
+    pub(crate) async fn secret(self, value: &(impl Serialize + Sync), words: &str, remedy: &str) -> anyhow::Result<()> {
+        let mut written = self.item(value, words);
+        if written.is_ok() && stdout::is_pipe() {
+            written = tokio::time::timeout(SECRET_WATCH, stdout::pipe_emptied()).await.unwrap_or(Ok(()));
+        }
+
+        // Without its cause, because a closed pipe is no failure elsewhere.
+        written.map_err(|error| anyhow::anyhow!("cannot write the new secret to standard output: {error}. {remedy}"))
     }
 
     /// One of the results of a command that should stop when nobody reads them.

@@ -168,7 +168,7 @@ def test_a_login_sees_and_changes_only_what_it_may(secured):
     for method, path in [("GET", path) for path in reads.split()] + [write.split() for write in writes.split(",")]:
         assert curl(secured, f"/{path}", "-X", method, *guest).status == 403, path
     [denial] = [row for row in curl(secured, "/denials", *ops).json()["denials"] if row["subject"] == "secret.a"]
-    assert denial["line"]["text"] == 'clients.guest = { secret = "...", subscribe = ["open.>"] }'
+    assert denial["line"]["text"] == 'clients.guest = { secret = "...", subscribe = ["open.>"], consume = ["$own.{name}"] }'
 
 
 def test_other_sites_may_link_to_the_console_but_not_to_data(mesh):

@@ -146,7 +146,7 @@ async def test_a_deny_hides_keys_and_their_count(login: Connect, name: str) -> N
 async def test_a_change_that_can_drop_the_messages_of_a_consumer_needs_manage(login: Connect, name: str) -> None:
     admin = await owner(login, name, f"{name}.>")
     await fill(admin, name, "ab")
-    reader = await allowed(login, "--subscribe", f"{name}.>")
+    reader = await allowed(login, "--subscribe", f"{name}.>", "--consume", f"{name}.*")
     changes = {"inactive_threshold": HOUR, "filter_subject": f"{name}.a", "max_deliver": 1, "deliver_subject": "elsewhere", "headers_only": True}
     for key, value in changes.items():
         settings = {"durable_name": key, "deliver_subject": f"to.{key}"}

@@ -169,6 +169,19 @@ def test_the_login_with_most_offline_sessions_loses_one_at_the_limit(nodes, mqtt
     assert mqtt(node, V3, "valve", clean=False, login=modest).session_present
 
 
+def test_a_replaced_password_keeps_the_queued_messages(node, mqtt, admin, name):
+    rights = ("--subscribe", f"{name}.jobs")
+    old = user(node, name, *rights)
+    device = mqtt(node, V3, name, clean=False, login=old)
+    device.subscribe(f"{name}/jobs")
+    device.disconnect()
+    mqtt(node, login=admin).publish(f"{name}/jobs", "while away")
+
+    new = user(node, name, *rights)
+    assert mqtt(node, login=old).reason == NOT_AUTHORIZED
+    assert mqtt(node, V3, name, clean=False, login=new).payloads(1) == ["while away"]
+
+
 def test_a_rotated_password_keeps_sessions_and_retained_values(node, mqtt, admin, name):
     old = user(node, name, "--publish", f"{name}.>", "--subscribe", f"{name}.jobs")
     away, connected = (mqtt(node, V3, id, clean=False, login=old) for id in ("away", "connected"))

@@ -21,12 +21,13 @@ MANAGES = "create update remove purge manage remove-consumer change-consumer sou
 # The flags of each role, and all that it may do.
 ROLES = {
     "writer": ("--publish t.> --call t.>", "publish fill refuse clear call"),
-    "subscriber": ("--subscribe t.> --serve t.>", f"subscribe serve {READS} {WORKS}"),
+    "listener": ("--subscribe t.>", f"subscribe {READS} add-consumer"),
+    "subscriber": ("--subscribe t.> --serve t.> --consume >", f"subscribe serve {READS} {WORKS}"),
     "watcher": ("--subscribe t.> --no-consume", f"subscribe {READS}"),
     "reader": ("--read t.>", READS),
     "live": ("--subscribe t.> --no-read", "subscribe"),
     "worker": ("--consume *.work", "consume ack"),
-    "mender": ("--read t.> --read $dead.> --publish t.>", f"publish fill refuse clear compare requeue {READS} {WORKS}"),
+    "mender": ("--read t.> --read $dead.> --publish t.>", f"publish fill refuse clear compare requeue {READS} add-consumer"),
     "team": ("--subscribe t.> --publish t.> --manage t-*", f"publish fill refuse subscribe clear compare {READS} {WORKS} {MANAGES}"),
     "core": ("--everything --deny publish=$JS.>", "publish fill refuse subscribe call serve compare manage import store admin"),
 }
@@ -335,17 +336,18 @@ async def test_a_watcher_takes_nothing_from_a_push_consumer(subject: str, group:
     js = owner.jetstream(timeout=PATIENCE)
 
     subscriptions = []
-    for number, flags in enumerate(("--subscribe t.>", "--subscribe t.> --no-consume")):
+    for number, flags in enumerate((f"--subscribe t.> --consume {stream}.push", "--subscribe t.> --no-consume", "--subscribe t.>")):
         client = await connect(admin.node, token=Login(admin.node, f"{name}{number}", flags).token)
         subscriptions.append(await client.subscribe(subject, group))
         assert not await has_violation(client)
 
     await js.add_consumer(stream, durable_name="push", deliver_subject=subject, deliver_group=group or None)
     assert (await subscriptions[0].next_msg(PATIENCE)).data == b"x"
-    if group:
-        assert subscriptions[1].pending_msgs == 0
-    else:
-        assert (await subscriptions[1].next_msg(PATIENCE)).data == b"x"
+    for watcher in subscriptions[1:]:
+        if group:
+            assert watcher.pending_msgs == 0
+        else:
+            assert (await watcher.next_msg(PATIENCE)).data == b"x"
 
 
 async def test_a_watcher_uses_only_its_own_unacknowledged_consumers(admin: Login, connect: Connect, name: str) -> None:

@@ -142,7 +142,8 @@ async fn a_wrong_clock_or_an_expired_invite_names_the_next_command() -> Result<(
 
     let expiring = laptop.ok("sinew invite --for 2s").await?;
     tokio::time::sleep(Duration::from_secs(2)).await;
-    let _late = join_and_up(&late, expiring.trim()).await?;
+    late.expect(&format!("sinew realm join {}", expiring.trim()), 2, "sinew invite").await?;
+    let _late = join_and_up(&late, &format!("{} --yes", expiring.trim())).await?;
     late.until("sinew healthcheck", 1, "sinew invite").await?;
     late.ok(&format!("sinew realm join {}", laptop.ok("sinew invite").await?.trim())).await?;
     late.until("sinew pub a x", 0, "").await

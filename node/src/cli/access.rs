@@ -189,9 +189,12 @@ pub(crate) struct Recover {
     /// File with the recovery code [default: read from standard input]
     #[arg(long, value_name = "FILE")]
     pub(crate) code_file: Option<PathBuf>,
-    /// Go back to this version, dropping all later changes and revocations [default: the newest]
+    /// Go back to this version, dropping all later changes that have not ended a password or key [default: the newest]
     #[arg(long, value_name = "VERSION")]
     pub(crate) to: Option<u64>,
+    /// Bring back the revoked or replaced password or key of these logins, nodes and invites
+    #[arg(long, value_name = "NAMES", value_delimiter = ',', env = "SINEW_REALM_RECOVER_REVIVE", hide_env = true)]
+    pub(crate) revive: Vec<String>,
 }
 
 #[derive(Debug, Args)]
@@ -309,7 +312,7 @@ pub(crate) struct RuleFlags {
     /// Allow reading no stored messages
     #[arg(long, conflicts_with = "read")]
     pub(crate) no_read: bool,
-    /// Allow using only these consumers [default: all whose topics it may read]
+    /// Allow using only these consumers [default: its own, and those of the queues that it may read]
     #[arg(long, value_name = "STREAM.CONSUMER", value_parser = parse_pattern)]
     pub(crate) consume: Vec<String>,
     /// Allow using no consumer or queue
@@ -332,7 +335,11 @@ pub(crate) enum AclCommand {
     /// List what the nodes have refused, and the lines that would allow it
     Denied,
     /// Change the list in $EDITOR
-    Edit,
+    Edit {
+        /// Bring back the replaced password or key of these logins
+        #[arg(long, value_name = "NAMES", value_delimiter = ',', env = "SINEW_ACL_EDIT_REVIVE", hide_env = true)]
+        revive: Vec<String>,
+    },
     /// Sign and distribute a list from a file
     Apply {
         /// The list, as printed by `sinew acl`, or - for standard input
@@ -343,20 +350,29 @@ pub(crate) enum AclCommand {
         /// Drop the changes made since the file's version instead of merging them. Revocations stay
         #[arg(long)]
         overwrite: bool,
+        /// Bring back the replaced password or key of these logins
+        #[arg(long, value_name = "NAMES", value_delimiter = ',', env = "SINEW_ACL_APPLY_REVIVE", hide_env = true)]
+        revive: Vec<String>,
     },
     /// Show who changed which lines, and when
     Log,
-    /// Restore the previous version. Revocations stay
+    /// Restore the previous version. Revocations and replaced passwords or keys stay ended
     Undo {
         /// Restore this version instead
         #[arg(long, value_name = "VERSION")]
         to: Option<u64>,
+        /// Bring back the replaced password or key of these logins
+        #[arg(long, value_name = "NAMES", value_delimiter = ',', env = "SINEW_ACL_UNDO_REVIVE", hide_env = true)]
+        revive: Vec<String>,
     },
     /// Restore changes that were lost when both sides of a partition changed the list
     Merge {
         /// Which line to keep where both sides changed it
         #[arg(long, value_name = "SIDE")]
         prefer: Option<Side>,
+        /// Bring back the replaced password or key of these logins
+        #[arg(long, value_name = "NAMES", value_delimiter = ',', env = "SINEW_ACL_MERGE_REVIVE", hide_env = true)]
+        revive: Vec<String>,
     },
 }
 

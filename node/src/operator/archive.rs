@@ -53,10 +53,14 @@ impl Archive {
         files::replace(&self.path(head, "toml"), &signed.list().to_string())?;
         files::replace(&signature, &head.to_string())?;
         for old in self.heads().iter().skip(MAX_LISTS) {
-            fs::remove_file(self.path(old, "sig"))?;
-            fs::remove_file(self.path(old, "toml"))?;
+            self.remove(old)?;
         }
         Ok(())
+    }
+
+    pub(crate) fn remove(&self, head: &Head) -> Result<()> {
+        fs::remove_file(self.path(head, "sig"))?;
+        Ok(fs::remove_file(self.path(head, "toml"))?)
     }
 
     fn path(&self, head: &Head, extension: &str) -> PathBuf {

@@ -7,13 +7,16 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use sinew_access::report::{NodeReport, NodeState};
 use sinew_access::{Head, List, SignedList, Spread};
+use sinew_client::PeerId;
 use tokio::time::sleep;
 
+use super::ended::{self, Secrets};
 use super::history::{History, merging};
 use super::key_file::KeyFile;
 use super::outcome::{Diff, ExpectedNode, Outcome};
 use super::session::{Session, is_member};
 use super::{clock, prompt};
+use crate::exit::usage;
 use crate::human::clean;
 use crate::output::Output;
 
@@ -48,6 +51,7 @@ pub(crate) struct Edit {
     pub(crate) sets_open: bool,
     /// Set by `realm new`. Its nodes are just joining, and count as down until they are members.
     pub(crate) awaits_down_nodes: bool,
+    pub(crate) secrets: Secrets,
     /// Whether the operator has seen the changes and agreed.
     confirmed: bool,
 }
@@ -59,6 +63,9 @@ pub(crate) struct Preview {
     would_close: Vec<Value>,
     /// The most retained values that one node would remove.
     would_remove: u64,
+    /// The names and keys of the clients that would be disconnected.
+    #[serde(skip)]
+    pub(crate) clients: Vec<(String, PeerId)>,
     #[serde(skip)]
     pub(crate) text: String,
 }
@@ -74,8 +81,26 @@ impl Operator {
             merges: Vec::new(),
             sets_open: false,
             awaits_down_nodes: false,
+            secrets: Secrets::Restored(Vec::new()),
             confirmed: false,
         })
+    }
+
+    /// Keeps the edit from making an ended password or key valid again. A confirmation and a commit do this too.
+    pub(crate) async fn check_secrets(&mut self, edit: &mut Edit) -> Result<()> {
+        let secrets = std::mem::replace(&mut edit.secrets, Secrets::Checked);
+        if matches!(secrets, Secrets::Checked) || !edit.list.has_more_secrets_than(&edit.base) {
+            return Ok(());
+        }
+
+        self.session.refresh().await?;
+        let ended = History::fetch(&mut self.session).await?.ended_secrets(&mut self.session).await?;
+        if let Secrets::Restored(confirmed) = secrets {
+            edit.list = ended::withhold(&ended, &edit.list, Some(&edit.base), &confirmed, self.output)?;
+        } else if !ended.withhold(&edit.list, Some(&edit.base), &[])?.1.is_empty() {
+            return Err(usage("this key was replaced or revoked: use a new one; nothing was changed"));
+        }
+        Ok(())
     }
 
     /// Asks the nodes which connections the edit would close.
@@ -85,12 +110,14 @@ impl Operator {
         let list = next.access().signed().context("the new list is missing")?.list();
         let changes = Diff::new(&self.session.signed().list().diff(list));
         let (mut text, mut would_close, mut would_remove) = (changes.text.clone(), Vec::new(), 0);
+        let mut clients = Vec::new();
         for node in self.session.client().dry_run(list).await? {
             if node.would_remove > 0 {
                 would_remove = would_remove.max(node.would_remove);
                 text += &(clean(&format!("{} would remove retained values: {}", node.name, node.would_remove)) + "\n");
             }
             for closing in node.would_close {
+                clients.extend(closing.name.clone().zip(closing.key).filter(|_| !closing.node));
                 let key = closing.key.map(|key| key.to_string());
                 let who = closing.name.as_deref().or(key.as_deref()).unwrap_or("a client");
                 let effect = match closing.node {
@@ -105,11 +132,12 @@ impl Operator {
             }
         }
         let text = if text.is_empty() { "no entry changes" } else { text.trim_end() }.to_owned();
-        Ok(Preview { changes, would_close, would_remove, text })
+        Ok(Preview { changes, would_close, would_remove, clients, text })
     }
 
     /// Shows the preview and asks, unless `--yes` was given.
     pub(crate) async fn confirm(&mut self, edit: &mut Edit, question: &str) -> Result<()> {
+        self.check_secrets(edit).await?;
         if !self.yes {
             let preview = self.preview(edit).await?;
             self.output.say_always(preview.text);
@@ -129,6 +157,7 @@ impl Operator {
     /// Signs the edit and waits until the reachable nodes have it.
     pub(crate) async fn commit(&mut self, mut edit: Edit) -> Result<Outcome> {
         self.check_clock(None)?;
+        self.check_secrets(&mut edit).await?;
         if !edit.confirmed
             && let Some(risk) = self.risk(&edit).await?
         {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result};
-use sinew_access::{Change, Error, Head, List, SignedList};
+use sinew_access::{Change, EndedSecrets, Error, Head, List, SignedList};
 
 use super::session::Session;
 use crate::cli::Side;
@@ -54,6 +54,22 @@ impl History {
         newest.zip(self.ancestry.first()).is_some_and(|(signer, current)| signer < current.version().signer)
     }
 
+    /// The secrets whose end is recorded in a list that this machine or a node still has.
+    pub(crate) async fn ended_secrets(&self, session: &mut Session) -> Result<EndedSecrets> {
+        let current = session.signed().head().clone();
+        let mut ended = EndedSecrets::default();
+
+        for head in self.heads.iter().rev().filter(|head| head.id() != current.id()) {
+            if let Some(list) = find(session, head).await? {
+                ended.read(head, list);
+            }
+        }
+
+        // The draft also has the revocations of the lists that have lost.
+        ended.read(&current, session.access().draft()?);
+        Ok(ended)
+    }
+
     /// The last list of each branch that has lost and was not merged since.
     pub(crate) async fn lost(&self, session: &mut Session) -> Result<Vec<LostList>> {
         let signer = session.signed().head().version().signer;
@@ -84,12 +100,15 @@ impl History {
 
 /// The list that `head` signs, from the operator's machine or any node.
 pub(crate) async fn load(session: &mut Session, head: &Head) -> Result<List> {
+    find(session, head).await?.with_context(|| format!("no node has version {} of the list", head.version().list))
+}
+
+async fn find(session: &mut Session, head: &Head) -> Result<Option<List>> {
     if let Some(signed) = session.connector.archive.as_ref().and_then(|archive| archive.load(head)) {
-        return Ok(signed.list().clone());
+        return Ok(Some(signed.list().clone()));
     }
-    let text = session.client().stored(&head.to_string()).await?;
-    let text = text.with_context(|| format!("no node has version {} of the list", head.version().list))?;
-    Ok(SignedList::verify(head.clone(), &text)?.list().clone())
+    let Some(text) = session.client().stored(&head.to_string()).await? else { return Ok(None) };
+    Ok(Some(SignedList::verify(head.clone(), &text)?.list().clone()))
 }
 
 /// Appends the ids of lost lists to an audit note, which marks them as merged.
@@ -111,6 +130,13 @@ impl LostList {
         let mut changes = current.diff(&self.list);
         changes.retain(|change| changed.contains(change.id) && !change.id.starts_with("revoked."));
         changes
+    }
+
+    /// The secrets that it has ended. They may still be valid in the current list.
+    pub(crate) fn ended_secrets(&self) -> EndedSecrets {
+        let mut ended = EndedSecrets::default();
+        ended.read_change(&self.base, &self.list);
+        ended
     }
 
     /// `current` with the missing changes. Without `prefer`, fails if both sides have changed a line.

@@ -3,6 +3,7 @@
 pub(crate) mod archive;
 pub(crate) mod change;
 pub(crate) mod clock;
+pub(crate) mod ended;
 pub(crate) mod files;
 pub(crate) mod history;
 pub(crate) mod key_file;

@@ -5,12 +5,12 @@
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use sinew_access::{Head, List, SignedList, Spread, Version};
+use sinew_access::{EndedSecrets, Head, List, SignedList, Spread, Version};
 use sinew_replica::{ListVersion, store_directory};
 
 use super::archive::Archive;
-use super::clock;
 use super::key_file::KeyFile;
+use super::{clock, ended};
 use crate::exit::usage;
 use crate::output::Output;
 
@@ -55,16 +55,19 @@ pub(crate) fn sign(
         output.say_always("warning: the backup does not name its access list, so this machine's list may be older");
     }
 
-    // A list that has lost against another operator's still contributes its revocations.
+    // A list that has lost against another operator's still contributes its revocations, and the secrets that it has ended.
+    let mut ended = EndedSecrets::default();
     let mut spread = Spread::new(file.key.secret().public(), file.key.realm().clone(), Version::default());
     for signed in lists.iter().rev() {
         spread.offer(&signed.head().to_string(), &signed.list().to_string())?;
+        ended.read(signed.head(), signed.list().clone());
     }
 
     // The highest version may have been signed here before the operator fetched newer lists from another machine.
     let access = spread.access();
     let is_derived = access.signed().is_some_and(|highest| highest.head().includes(newest.head()));
     let base = if is_derived { access.draft()? } else { access.undo(newest.list())? };
+    let base = ended::withhold(&ended, &base, None, &[], output)?;
 
     let signed = access.sign_next(&file.key, &edit(&base)?, &clock::note(&format!("{MARK}{action}"))?)?;
     archive.store(&signed)?;

@@ -120,6 +120,14 @@ pub(crate) struct Outcome {
     problems: Vec<String>,
 }
 
+#[derive(Serialize)]
+struct WithFields<'a> {
+    #[serde(flatten)]
+    fields: &'a Value,
+    #[serde(flatten)]
+    outcome: &'a Outcome,
+}
+
 impl Outcome {
     /// The outcome of a change that takes rights away.
     pub(crate) fn new(session: &Session, head: &Head, changes: Diff) -> Self {
@@ -153,15 +161,22 @@ impl Outcome {
 
     /// Prints `result` alone on stdout, so that scripts can capture it. With `--json`, adds `fields` instead.
     pub(crate) fn print_with(&self, output: Output, fields: &Value, result: &str) -> Result<Code> {
-        #[derive(Serialize)]
-        struct Both<'a> {
-            #[serde(flatten)]
-            fields: &'a Value,
-            #[serde(flatten)]
-            outcome: &'a Outcome,
-        }
         output.say(self.summary());
-        output.result(&Both { fields, outcome: self }, result)?;
+        output.result(&WithFields { fields, outcome: self }, result)?;
+        self.code(output)
+    }
+
+    /// Like [`Self::print_with`], for a [secret](Output::secret). `remedy` says how to get a new one.
+    pub(crate) async fn print_secret(
+        &self,
+        output: Output,
+        fields: &Value,
+        secret: &str,
+        remedy: &str,
+    ) -> Result<Code> {
+        output.say(self.summary());
+        let remedy = format!("The list has changed. {remedy}");
+        output.secret(&WithFields { fields, outcome: self }, secret, &remedy).await?;
         self.code(output)
     }
 

@@ -91,7 +91,7 @@ async fn the_recovery_code_replaces_a_stolen_key() -> Result<()> {
     fs::write(owner.path("code"), &plant.recovery_code)?;
     owner.expect(&recover, 2, "+ clients.thief").await?;
     owner.expect(&format!("{recover} --to 2"), 2, "- clients.thief").await?;
-    owner.expect(&format!("{recover} --to 2 --yes"), 0, "2 of 2 nodes have version 5").await?;
+    owner.expect(&format!("{recover} --to 2 --yes --revive app"), 0, "2 of 2 nodes have version 5").await?;
     for revert in ["sinew acl undo", "sinew acl apply old.toml"] {
         owner.expect(revert, 1, "before the realm key was replaced").await?;
     }

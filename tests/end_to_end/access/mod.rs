@@ -1,8 +1,10 @@
 //! Access control as operators and clients use it: real commands, nodes and SDK.
 
 mod clients;
+mod consumers;
 mod discovery;
 mod editing;
+mod ended;
 mod leaves;
 mod matrix;
 mod nodes;

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use futures::future::{OptionFuture, join_all, try_join_all};
 use serde_json::json;
 use sinew_access::{InviteScope, JoinFile, List, RecoveryCode};
@@ -72,7 +72,18 @@ pub(super) async fn run(new: &NewRealm, invocation: &Invocation) -> Result<Code>
         file.path.display(),
         code.reveal()
     );
-    invocation.output.result(&result, text)?;
+    if let Err(error) =
+        invocation.output.secret(&result, &text, "The realm was not created: run the command again").await
+    {
+        // A realm without its recovery code could never replace its key.
+        let undone = Archive::of(&file).remove(signed.head());
+        let mut written = join_path.iter().chain([&file.path]);
+        undone.and_then(|()| Ok(written.try_for_each(std::fs::remove_file)?)).with_context(|| {
+            format!("the recovery code is lost: delete {}, and run the command again", file.path.display())
+        })?;
+        return Err(error);
+    }
+
     match (join_path, new.no_wait) {
         (None, false) => return wait(file, invocation).await,
         (None, true) => invocation.output.say("\nOnce a host is up, send it the access list: sinew realm"),

@@ -11,15 +11,17 @@ use super::invocation::Invocation;
 use crate::cli::Side;
 use crate::exit::{Code, usage, words};
 use crate::operator::change::Operator;
+use crate::operator::ended::{self, Secrets};
 use crate::operator::history::History;
 use crate::operator::outcome::Diff;
 use crate::operator::{files, prompt};
 
-pub(super) async fn in_editor(mut operator: Operator) -> Result<Code> {
+pub(super) async fn in_editor(revive: Vec<String>, mut operator: Operator) -> Result<Code> {
     if !operator.yes && !io::stdin().is_terminal() {
         return Err(usage("acl edit needs a terminal or --yes. In a script: sinew acl apply FILE"));
     }
     let (mut edit, output) = (operator.edit("acl edit")?, operator.output);
+    edit.secrets = Secrets::Restored(revive);
     let original = edit.list.to_string();
     let path = tempfile::Builder::new().prefix("access-").suffix(".toml").tempfile()?.into_temp_path();
     std::fs::write(&path, &original)?;
@@ -67,7 +69,13 @@ fn read_list(path: &Path) -> Result<List> {
     list.map_err(|error| usage(format!("{}: {error}; nothing was changed", path.display())))
 }
 
-pub(super) async fn apply(path: &Path, dry_run: bool, overwrite: bool, invocation: &Invocation) -> Result<Code> {
+pub(super) async fn apply(
+    path: &Path,
+    dry_run: bool,
+    overwrite: bool,
+    revive: Vec<String>,
+    invocation: &Invocation,
+) -> Result<Code> {
     let (list, output) = (read_list(path)?, invocation.output);
     let mut operator = invocation.operator().await?;
     let mut edit = operator.edit("acl apply")?;
@@ -98,6 +106,8 @@ pub(super) async fn apply(path: &Path, dry_run: bool, overwrite: bool, invocatio
         merged
     };
     check_new_lines(&edit.list, &edit.base)?;
+    edit.secrets = Secrets::Restored(revive);
+    operator.check_secrets(&mut edit).await?;
     let warnings = edit.list.new_warnings(&edit.base);
     if dry_run {
         warnings.iter().for_each(|warning| output.say_always(warning));
@@ -109,7 +119,7 @@ pub(super) async fn apply(path: &Path, dry_run: bool, overwrite: bool, invocatio
     operator.commit(edit).await?.print(output)
 }
 
-pub(super) async fn undo(to: Option<u64>, mut operator: Operator) -> Result<Code> {
+pub(super) async fn undo(to: Option<u64>, revive: Vec<String>, mut operator: Operator) -> Result<Code> {
     let version = to.unwrap_or_else(|| operator.session.signed().list().version().saturating_sub(1));
     ensure!(version > 0, "there is no version before the first");
     let history = History::fetch(&mut operator.session).await?;
@@ -120,6 +130,7 @@ pub(super) async fn undo(to: Option<u64>, mut operator: Operator) -> Result<Code
     let earlier = history.version(&mut operator.session, version).await?;
     let mut edit = operator.edit(format!("acl undo to version {version}"))?;
     edit.list = operator.session.access().undo(&earlier)?;
+    edit.secrets = Secrets::Restored(revive);
     edit.list.check_new_issuers(&edit.base).with_context(|| format!("cannot go back to version {version}"))?;
     if !earlier.diff(&edit.list).is_empty() {
         operator.output.say_always("revocations are permanent; to give a client a new key: sinew grant NAME");
@@ -130,7 +141,7 @@ pub(super) async fn undo(to: Option<u64>, mut operator: Operator) -> Result<Code
     operator.commit(edit).await?.print(operator.output)
 }
 
-pub(super) async fn merge(prefer: Option<Side>, mut operator: Operator) -> Result<Code> {
+pub(super) async fn merge(prefer: Option<Side>, revive: Vec<String>, mut operator: Operator) -> Result<Code> {
     let mut edit = operator.edit("acl merge")?;
     for lost in History::fetch(&mut operator.session).await?.lost(&mut operator.session).await? {
         edit.list = match lost.restore(&edit.list, prefer) {
@@ -144,8 +155,11 @@ pub(super) async fn merge(prefer: Option<Side>, mut operator: Operator) -> Resul
                 restored.context("the lost lines do not fit the current list; adjust it first: sinew acl edit")?
             }
         };
+        // With --prefer current, a secret that the lost list has ended would stay in force.
+        edit.list = ended::withhold(&lost.ended_secrets(), &edit.list, None, &revive, operator.output)?;
         edit.merges.push(lost.head.id());
     }
+    edit.secrets = Secrets::Restored(revive);
 
     let advice = "cannot restore a lost line; write it with `sinew acl edit`, then merge with --prefer current";
     edit.list.check_new_issuers(&edit.base).context(advice)?;

@@ -4,15 +4,17 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use serde_json::json;
-use sinew_access::{Client, Credential, Entry, ImportedUser, InviteFile, List, Name, PasswordFile};
+use sinew_access::{Client, Credential, Entry, ImportedUser, InviteFile, List, Name, PasswordFile, Rules};
 use sinew_link::Identity;
 
 use super::invocation::Invocation;
-use super::role::{PERMISSION_FLAGS, allowed, reading_only, rules};
-use super::{new_login, rights};
+use super::new_login::NewLogin;
+use super::role::{PERMISSION_FLAGS, allowed, rules};
+use super::{consumers, new_login, rights};
 use crate::cli::Grant;
 use crate::exit::{Code, usage};
 use crate::operator::change::Operator;
+use crate::operator::ended::Secrets;
 use crate::operator::key_file::{hosts_or, profile};
 use crate::operator::{clock, files};
 use crate::output::Output;
@@ -20,7 +22,7 @@ use crate::output::Output;
 pub(super) async fn run(grant: &Grant, invocation: &Invocation) -> Result<Code> {
     let name = || grant.name.as_ref().context("name the client");
     if let Some(invite) = &grant.invite {
-        return certify(name()?, invite, grant, invocation.output);
+        return certify(name()?, invite, grant, invocation.output).await;
     }
     if grant.duration.is_some() {
         return Err(usage("only certificates expire: --for needs --invite FILE"));
@@ -44,12 +46,10 @@ pub(super) async fn run(grant: &Grant, invocation: &Invocation) -> Result<Code> 
 }
 
 /// The fields of a client's line.
-fn client(grant: &Grant, credential: Credential, before: &List, name: &Name) -> Result<Client> {
+fn client(grant: &Grant, rules: Rules, credential: Credential, before: &List, name: &Name) -> Result<Client> {
     let flags = &grant.rules;
-    let rules = match grant.role {
-        Some(_) => rights::over_role(rules(flags)?, flags)?,
-        None => reading_only(rules(flags)?, flags, before, &format!("clients.{name}")),
-    };
+    let rules = if grant.role.is_some() { rights::over_role(rules, flags)? } else { rules };
+    let rules = consumers::of_client(rules, flags, before, name, grant.role.as_ref())?;
 
     let plain = grant.plain && !matches!(credential, Credential::Key(_));
     Ok(Client { credential, rotation: None, user: None, role: grant.role.clone(), rules, plain })
@@ -67,12 +67,13 @@ async fn add_line(name: &Name, grant: &Grant, mut operator: Operator) -> Result<
     let known = given.or_else(|| existing.as_ref().map(|client| client.credential));
     let identity = Identity::generate();
     let credential = known.unwrap_or_else(|| Credential::Key(identity.peer_id()));
-    let mut line = client(grant, credential, &edit.base, name)?;
+    let mut line = client(grant, rules(&grant.rules)?, credential, &edit.base, name)?;
     if let Some(existing) = &existing {
         line.user.clone_from(&existing.user);
         line.plain |= existing.plain;
     }
     edit.list = edit.list.grant(name, &line)?;
+    edit.secrets = if given.is_some() && generated.is_none() { Secrets::Given } else { Secrets::Checked };
 
     let id = format!("clients.{name}");
     rights::check_no_read(&edit.list, &id, &grant.rules)?;
@@ -103,12 +104,18 @@ async fn add_line(name: &Name, grant: &Grant, mut operator: Operator) -> Result<
     let outcome = operator.commit(edit).await?;
     operator.output.say(rights);
     match created {
-        Some((fields, text)) => outcome.print_with(operator.output, &fields, &text),
+        Some(login) => {
+            let remedy = match grant.secret {
+                true => "To get a new password, run the command again".to_owned(),
+                false => format!("To get a new key, run `sinew revoke {name}`, and then the command again"),
+            };
+            login.print(&outcome, operator.output, &remedy).await
+        }
         None => outcome.print(operator.output),
     }
 }
 
-fn certify(name: &Name, path: &Path, grant: &Grant, output: Output) -> Result<Code> {
+async fn certify(name: &Name, path: &Path, grant: &Grant, output: Output) -> Result<Code> {
     let file = files::read(path)?.parse::<InviteFile>().with_context(|| path.display().to_string())?;
     let InviteFile { name: prefix, until: invite_until, invite } = file;
     if let Some(until) = invite_until.filter(|until| *until <= clock::now()) {
@@ -123,14 +130,17 @@ fn certify(name: &Name, path: &Path, grant: &Grant, output: Output) -> Result<Co
     let mut profile = profile(invite.realm(), invite.version(), &hosts_or(&grant.at, invite.addresses())?)?;
     let certificate = invite.certify(name.clone(), identity.peer_id(), grant.duration.map(clock::after));
     profile.certificate = Some(certificate.to_string());
-    let (mut fields, text) =
+    let NewLogin { mut fields, text, has_secret } =
         new_login::save(name, &identity.with_profile(profile), &identity_path(name, grant), false, |_| false)?;
     if let Some(until) = certificate.until.into_iter().chain(invite_until).min() {
         fields["until"] = json!(until.to_string());
         let cause = if Some(until) == invite_until { ", when its invite expires" } else { "" };
         output.say(format_args!("the certificate is valid until {until}{cause}"));
     }
-    output.result(&fields, text)?;
+    match has_secret {
+        true => output.secret(&fields, &text, "Nothing was changed: run the command again").await?,
+        false => output.result(&fields, text)?,
+    }
     Ok(Code::Ok)
 }
 
@@ -149,15 +159,16 @@ async fn import(path: &Path, grant: &Grant, mut operator: Operator) -> Result<Co
         if let Some(reason) = skipped {
             operator.output.say_always(format_args!("skipping user {login:?}: {reason}"));
         } else {
-            let mut line = client(grant, password, &edit.base, &name)?;
+            let (mut rules, mut user) = (rules(&grant.rules)?, None);
             if login != name.as_str() {
                 if role_uses_name && edit.base.get(&format!("clients.{name}")).is_none() {
                     operator.output.say(format_args!(
                         "for user {login:?}, {{name}} in the role stands for {name}; {{user}} stands for the login"
                     ));
                 }
-                (line.rules, line.user) = (line.rules.also_for_login(&login), Some(login));
+                (rules, user) = (rules.also_for_login(&login), Some(login));
             }
+            let line = Client { user, ..client(grant, rules, password, &edit.base, &name)? };
             lines.push((name, line));
         }
     }
@@ -166,6 +177,7 @@ async fn import(path: &Path, grant: &Grant, mut operator: Operator) -> Result<Co
         rights::check_no_read(&edit.list, &format!("clients.{name}"), &grant.rules)?;
     }
 
+    operator.check_secrets(&mut edit).await?;
     if edit.base.diff(&edit.list).iter().any(|change| change.before.is_some()) {
         operator.confirm(&mut edit, "This replaces passwords or permissions of existing users. Continue?").await?;
     }

@@ -80,7 +80,8 @@ fn explain(list: &List, asked: &AclCheck) -> Result<(bool, String)> {
     }
 
     let topics = topics.iter().map(|topic| Pattern::parse(topic)).collect::<Result<Vec<_>, _>>()?;
-    let (allowed, mut reason) = list.explain_operation(who, operation, Target { topics: &topics, ..target });
+    let is_own = operation == Operation::AddConsumer;
+    let (allowed, mut reason) = list.explain_operation(who, operation, Target { topics: &topics, is_own, ..target });
     if allowed && topics.is_empty() && matches!(operation, Operation::Create | Operation::Update) {
         reason += "; that is enough for a bucket or queue. For a stream, add --topic PATTERN";
     }

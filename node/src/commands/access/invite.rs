@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use serde_json::json;
 use sinew_access::{Invite, InviteFile, InviteScope, JoinFile, List, Name, Realm, SecretKey, SignedList, Timestamp};
 
@@ -15,6 +15,9 @@ use crate::operator::key_file::hosts_or;
 use crate::operator::{clock, files, offline};
 
 pub(super) const ONE_DAY: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// What to do about an invite that was made, but could not be handed over.
+pub(super) const INVITE_AGAIN: &str = "To get a new invite, run: sinew invite";
 
 /// The name of the file that `--dir` writes.
 pub(crate) const JOIN_FILE: &str = "join";
@@ -31,7 +34,9 @@ impl PendingInvite {
     pub(crate) fn new(name: Option<Name>, scope: InviteScope, valid: Option<Duration>) -> Result<Self> {
         // Random, so that the invites of two operators don't conflict.
         let name = name.map_or_else(|| format!("nodes-{:06x}", rand::random::<u32>() >> 8).parse(), Ok)?;
-        Ok(Self { name, secret: SecretKey::from_seed(rand::random()), scope, until: valid.map(clock::after) })
+        let (seed, until) = (rand::random(), valid.map(clock::after));
+        let secret = until.map_or_else(|| SecretKey::from_seed(seed), |until| Invite::expiring_key(seed, until));
+        Ok(Self { name, secret, scope, until })
     }
 
     pub(crate) fn add_to(&self, list: &List) -> Result<List> {
@@ -98,16 +103,20 @@ pub(super) async fn run(new: NewInvite, invocation: &Invocation) -> Result<Code>
     let mut fields = json!({ "name": name.as_str(), "until": pending.until.map(|until| until.to_string()) });
     let Some(path) = path else {
         fields["invite"] = json!(invite.reveal());
-        let code = outcome.print_with(output, &fields, &invite.reveal());
+        let code = outcome.print_secret(output, &fields, &invite.reveal(), INVITE_AGAIN).await;
         output.hint("on the new host: sinew realm join INVITE && sinew up");
         output.hint("then here, before the invite expires: sinew realm confirm");
         return code;
     };
+    let lost = || {
+        format!("the invite {name} is in the list, but its secret is lost. Run `sinew revoke {name}`, and invite again")
+    };
     let next = if for_clients {
-        files::create(&path, &InviteFile { name: name.clone(), until: pending.until, invite }.reveal())?;
+        files::create(&path, &InviteFile { name: name.clone(), until: pending.until, invite }.reveal())
+            .with_context(lost)?;
         format!("sinew grant {name}-1 --invite {}", path.display())
     } else {
-        write_join_file(&path, invite, operator.session.signed())?;
+        write_join_file(&path, invite, operator.session.signed()).with_context(lost)?;
         format!("SINEW_JOIN_FILE={} sinew up", path.display())
     };
     fields["file"] = json!(path);

@@ -17,12 +17,16 @@ use crate::cli::secrets::contains_secret;
 use crate::commands::config::node_data_dir;
 use crate::commands::local::{SERVICE_DATA_DIR, running_nodes};
 use crate::exit::{Code, failure, usage};
-use crate::operator::{files, prompt};
-use crate::output::Output;
+use crate::operator::{clock, files, prompt};
 
-pub(super) fn join(words: &[String], host: &HostFlags, output: Output) -> Result<Code> {
+pub(super) fn join(words: &[String], host: &HostFlags, invocation: &Invocation) -> Result<Code> {
+    let output = invocation.output;
     let file = read_invite(words)?;
     let dir = data_dir(host, "join INVITE")?;
+    if !invocation.flags.yes {
+        check_not_expired(&file, &dir)?;
+    }
+
     let (name, is_running) = (file.invite.realm().name(), is_running(&dir));
     let has_other_store = former_store::is_of_other_realm(&dir, file.invite.realm());
     let has_other_values = former_realms::is_of_other_realm(&dir, file.invite.realm());
@@ -54,6 +58,20 @@ pub(super) fn join(words: &[String], host: &HostFlags, output: Output) -> Result
     let result = json!({ "realm": name, "data_dir": dir, "running": is_running, "other_store": has_other_store });
     output.result(&result, format_args!("{} belongs to realm {name}. {next}", dir.display()))?;
     Ok(Code::Ok)
+}
+
+/// A node that has joined stays a member after its invite has expired, so its start script may repeat the command.
+fn check_not_expired(file: &JoinFile, dir: &Path) -> Result<()> {
+    let now = clock::now();
+    let Some(until) = file.invite.until().filter(|until| *until <= now) else { return Ok(()) };
+    if sinew_node::access::joined(dir).ok().flatten().as_ref() == Some(file.invite.realm()) {
+        return Ok(());
+    }
+
+    Err(usage(format!(
+        "this invite expired at {until}, and this host's clock says {now}; nothing was changed. The operator can print \
+         a new one: sinew invite. To use it anyway, add --yes"
+    )))
 }
 
 pub(super) fn leave(host: &HostFlags, invocation: &Invocation) -> Result<Code> {

@@ -1,5 +1,6 @@
 //! The commands of access control.
 
+mod consumers;
 mod create;
 mod denied;
 mod edit;
@@ -47,7 +48,7 @@ async fn realm(command: RealmCommand, invocation: &Invocation) -> Result<Code> {
         RealmCommand::Status => status::run(invocation.reader().await?, invocation.output).await,
         RealmCommand::Pin => status::pin(&invocation.reader().await?, invocation.output),
         RealmCommand::New(new) => create::run(&new, invocation).await,
-        RealmCommand::Join { invite, host } => join::join(&invite, &host, invocation.output),
+        RealmCommand::Join { invite, host } => join::join(&invite, &host, invocation),
         RealmCommand::Confirm => invite::confirm(invocation.vouching_operator().await?).await,
         RealmCommand::Leave(host) => join::leave(&host, invocation),
         RealmCommand::Open { duration } => enforce::open(duration, invocation.operator().await?).await,
@@ -63,9 +64,11 @@ async fn acl(command: AclCommand, invocation: &Invocation) -> Result<Code> {
         AclCommand::Check(asked) => inspect::check(&asked, &invocation.reader().await?, output),
         AclCommand::Log => inspect::log(invocation.reader().await?, output).await,
         AclCommand::Denied => denied::run(invocation.reader().await?, output).await,
-        AclCommand::Edit => edit::in_editor(invocation.operator().await?).await,
-        AclCommand::Apply { file, dry_run, overwrite } => edit::apply(&file, dry_run, overwrite, invocation).await,
-        AclCommand::Undo { to } => edit::undo(to, invocation.operator().await?).await,
-        AclCommand::Merge { prefer } => edit::merge(prefer, invocation.operator().await?).await,
+        AclCommand::Edit { revive } => edit::in_editor(revive, invocation.operator().await?).await,
+        AclCommand::Apply { file, dry_run, overwrite, revive } => {
+            edit::apply(&file, dry_run, overwrite, revive, invocation).await
+        }
+        AclCommand::Undo { to, revive } => edit::undo(to, revive, invocation.operator().await?).await,
+        AclCommand::Merge { prefer, revive } => edit::merge(prefer, revive, invocation.operator().await?).await,
     }
 }

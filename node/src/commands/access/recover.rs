@@ -3,19 +3,20 @@
 use anyhow::{Context, Result, ensure};
 use futures::future::join_all;
 use serde_json::json;
-use sinew_access::RecoveryCode;
+use sinew_access::{List, RecoveryCode};
 use sinew_link::Identity;
 
 use super::invocation::Invocation;
 use crate::cli::Recover;
 use crate::exit::{Code, code_of, failure};
+use crate::human::clean;
 use crate::operator::archive::Archive;
 use crate::operator::change::wait_for_nodes;
 use crate::operator::history::{self, History};
 use crate::operator::key_file::{KeyFile, addresses};
 use crate::operator::outcome::{Diff, Outcome};
 use crate::operator::session::{Connector, Session};
-use crate::operator::{clock, files, prompt};
+use crate::operator::{clock, ended, files, prompt};
 use crate::output::Output;
 
 /// How many versions the operator reviews.
@@ -47,6 +48,7 @@ pub(super) async fn run(recover: &Recover, invocation: &Invocation) -> Result<Co
         Some(version) => history.version(&mut session, version).await?,
         None => session.access().draft()?,
     };
+    let list = without_ended(&list, recover, &history, &mut session, output).await?;
     let version = list.version();
     let current = session.signed().list();
     if version != current.version() {
@@ -82,6 +84,27 @@ pub(super) async fn run(recover: &Recover, invocation: &Invocation) -> Result<Co
     Outcome::new(&session, signed.head(), changes).print_with(output, &json!({ "key_file": file.path }), &text)
 }
 
+/// Keeps the revocations and the ends of secrets that `list` lacks. Only the operator can tell which are a thief's.
+async fn without_ended(
+    list: &List,
+    recover: &Recover,
+    history: &History,
+    session: &mut Session,
+    output: Output,
+) -> Result<List> {
+    let (list, revoked) = list.with_later_revocations(&session.access().draft()?, &recover.revive)?;
+    if !revoked.is_empty() {
+        output.say_always(clean(&format!(
+            "warning: these were revoked later, and stay revoked: {}. If a thief has revoked one, add --revive NAME",
+            revoked.join(",")
+        )));
+    }
+
+    let mut ended = history.ended_secrets(session).await?;
+    ended.distrust_successors();
+    ended::withhold(&ended, &list, None, &recover.revive, output)
+}
+
 /// Exchanges lists with every host, because a thief's list may have separated them. Returns the most advanced one.
 async fn newest(code: &RecoveryCode, file: &KeyFile, invocation: &Invocation) -> Result<Session> {
     let connect = async |host| {
@@ -104,7 +127,7 @@ async fn newest(code: &RecoveryCode, file: &KeyFile, invocation: &Invocation) ->
 
 /// Shows the latest changes, oldest first.
 async fn review(history: &History, session: &mut Session, output: Output) -> Result<()> {
-    let mut previous: Option<sinew_access::List> = None;
+    let mut previous: Option<List> = None;
     for head in history.ancestry.iter().take(SHOWN_VERSIONS + 1).rev() {
         let (list, note) = (history::load(session, head).await?, head.note());
         let changes = match previous {

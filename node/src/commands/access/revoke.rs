@@ -1,12 +1,14 @@
 //! `sinew revoke`.
 
+use std::collections::BTreeSet;
+
 use anyhow::Result;
 use serde_json::json;
 use sinew_access::report::NodeReport;
-use sinew_access::{Entry, InviteScope, List};
+use sinew_access::{Entry, InviteScope, List, Revoked};
 use sinew_client::PeerId;
 
-use super::invite::{ONE_DAY, PendingInvite};
+use super::invite::{INVITE_AGAIN, ONE_DAY, PendingInvite};
 use super::paused;
 use crate::exit::{Code, usage};
 use crate::human::clean;
@@ -35,6 +37,7 @@ pub(super) async fn run(target: &str, keep: &[String], mut operator: Operator) -
     keep_nodes(&mut edit, keep, expels, &operator)?;
     name_remaining_nodes(&edit, target, &operator)?;
     if !expels {
+        revoke_keys_of_certificate(&mut edit, target, &mut operator).await?;
         let mut keys = before.entries().filter_map(|(_, entry)| entry.key());
         let question = if keys.any(|key| before.is_device_invite(key) && is_revoked(&edit.list, key)) {
             format!("Revoke the invite of {target} permanently, and expel all programs of that device?")
@@ -64,7 +67,32 @@ pub(super) async fn run(target: &str, keep: &[String], mut operator: Operator) -
         pending.finish(operator.file.key.realm(), operator.session.signed(), operator.file.nodes.clone())?.reveal();
     let text =
         format!("Earlier invites have ended. To add a host within a day:\n  sinew realm join {invite} && sinew up");
-    outcome.print_with(operator.output, &json!({ "invite": invite }), &text)
+    outcome.print_secret(operator.output, &json!({ "invite": invite }), &text, INVITE_AGAIN).await
+}
+
+/// A retained value knows its publisher only by the key, and the list has no keys of certificates. The nodes know the
+/// key of a device that is connected.
+async fn revoke_keys_of_certificate(edit: &mut Edit, target: &str, operator: &mut Operator) -> Result<()> {
+    let id = format!("revoked.{target}");
+    let is_by_name = matches!(edit.list.get(&id), Some((_, Entry::Revoked(Revoked::Name(_)))));
+    if !is_by_name || edit.base.get(&id).is_some() || edit.base.get(&format!("clients.{target}")).is_some() {
+        return Ok(());
+    }
+
+    // The revocation must not fail for lack of an answer.
+    let closing = operator.preview(edit).await.map(|preview| preview.clients).unwrap_or_default();
+    let keys: BTreeSet<_> = closing.iter().filter(|(name, _)| name == target).map(|(_, key)| *key).collect();
+    if keys.is_empty() {
+        operator.output.say_always(format_args!(
+            "no node has a connection of {target}, so its key is unknown, and any retained values of it stay. \
+             To remove them: sinew revoke KEY"
+        ));
+    }
+
+    for key in keys.iter().filter(|key| edit.base.by_key(**key).is_none()) {
+        edit.list = edit.list.revoke(&key.to_string(), clock::now())?;
+    }
+    Ok(())
 }
 
 /// Signs and distributes the revocation, and then reports what it has done to the schedules.

@@ -1,7 +1,7 @@
 //! Makes a line grant what its flags say, and says what that is.
 
 use anyhow::Result;
-use sinew_access::{List, Permissions, Rules, Verb, covers, overlaps};
+use sinew_access::{List, Permissions, Rules, Verb, covers, is_consumer_owner};
 use sinew_client::Pattern;
 
 use crate::cli::RuleFlags;
@@ -10,24 +10,7 @@ use crate::exit::usage;
 /// `>` does not match the names that start with `$`.
 const ALL_STORED: [&str; 7] = [">", "$kv.>", "$queue.>", "$dead.>", "$O.>", "$JS.>", "$SYS.>"];
 
-/// Whether the line with this id may use the consumers of some of these topics, without naming them.
-pub(super) fn consumes_by_reading(list: &List, id: &str, topics: &[String]) -> bool {
-    let Some(old) = list.permissions_on(id).filter(|old| !old.lists(Verb::Consume)) else { return false };
-
-    let readable: Vec<_> =
-        usable(&old, reading_verb(&old)).iter().filter_map(|text| Pattern::parse(text).ok()).collect();
-    topics.iter().filter_map(|topic| for_anybody(topic)).any(|topic| readable.iter().any(|old| overlaps(old, &topic)))
-}
-
-/// A flag's pattern in the list's spelling, with a wildcard for each placeholder.
-fn for_anybody(pattern: &str) -> Option<Pattern> {
-    let tokens = pattern.split('.').map(|token| match token {
-        "$KV" => "$kv",
-        _ if token.starts_with('{') => "*",
-        _ => token,
-    });
-    Pattern::parse(&tokens.collect::<Vec<_>>().join(".")).ok()
-}
+const OWN_CONSUMERS: &str = "its own consumers, and the queues that it may read (--consume names others)";
 
 /// The allows of a line and its role add up, so only a deny wins over the role, also over what it gets later.
 pub(super) fn over_role(mut rules: Rules, flags: &RuleFlags) -> Result<Rules> {
@@ -54,7 +37,7 @@ pub(super) fn check_no_read(list: &List, id: &str, flags: &RuleFlags) -> Result<
 /// One row for each verb that the client can use.
 pub(super) fn describe(list: &List, id: &str) -> String {
     let Some(permissions) = list.permissions_on(id) else { return format!("{id} may do nothing") };
-    let readable = usable(&permissions, reading_verb(&permissions));
+    let readable = readable(&permissions);
 
     let mut text = format!("{id} may now");
     for verb in Verb::ALL {
@@ -62,6 +45,13 @@ pub(super) fn describe(list: &List, id: &str) -> String {
             Verb::Read => readable.join(" "),
             Verb::Consume if !permissions.lists(verb) && !readable.is_empty() => {
                 "take and finish the messages and jobs that it may read (--no-consume forbids that)".to_owned()
+            }
+            Verb::Consume if !readable.is_empty() => {
+                let (owners, mut named): (Vec<_>, Vec<_>) =
+                    usable(&permissions, verb).into_iter().partition(|entry| is_consumer_owner(entry));
+                let is_denied = permissions.denied(verb).any(|deny| deny.as_str() == ">");
+                named.extend((!owners.is_empty() && !is_denied).then(|| OWN_CONSUMERS.to_owned()));
+                named.join(" and ")
             }
             _ => usable(&permissions, verb).join(" "),
         };
@@ -79,8 +69,9 @@ pub(super) fn describe(list: &List, id: &str) -> String {
     text
 }
 
-fn reading_verb(permissions: &Permissions) -> Verb {
-    if permissions.lists(Verb::Read) { Verb::Read } else { Verb::Subscribe }
+/// The patterns whose stored messages the client may read.
+pub(super) fn readable(permissions: &Permissions) -> Vec<String> {
+    usable(permissions, if permissions.lists(Verb::Read) { Verb::Read } else { Verb::Subscribe })
 }
 
 /// The allows that no deny cancels.

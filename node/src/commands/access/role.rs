@@ -1,10 +1,10 @@
 //! `sinew role`.
 
 use anyhow::Result;
-use sinew_access::{List, Name, Rules, Verb};
+use sinew_access::{Name, Rules, Verb};
 
+use super::consumers;
 use super::invocation::Invocation;
-use super::rights::consumes_by_reading;
 use crate::cli::RuleFlags;
 use crate::exit::{Code, usage};
 
@@ -22,7 +22,7 @@ pub(super) async fn run(name: &Name, flags: &RuleFlags, plain: bool, invocation:
     let mut operator = invocation.operator().await?;
     operator.confirm_patterns(&rules.warnings())?;
     let mut edit = operator.edit(format!("role {name}"))?;
-    let rules = reading_only(rules, flags, &edit.list, &format!("roles.{name}"));
+    let rules = consumers::of_role(rules, flags, &edit.list, name)?;
     edit.list = if plain { edit.list.anonymous_role(&rules, true) } else { edit.list.role(name, &rules) }?;
     operator.commit(edit).await?.print(invocation.output)
 }
@@ -90,12 +90,6 @@ pub(super) fn rules(flags: &RuleFlags) -> Result<Rules> {
 
     let rules = flags.quota.iter().try_fold(rules, |rules, (quota, allowed)| rules.with_quota(*quota, *allowed))?;
     Ok(flags.deny.iter().try_fold(rules, |rules, (verb, pattern)| rules.deny(*verb, pattern))?)
-}
-
-/// With only `--read`, a line takes nobody's jobs, unless the line that it replaces could.
-pub(super) fn reading_only(rules: Rules, flags: &RuleFlags, before: &List, id: &str) -> Rules {
-    let only_reads = !flags.read.is_empty() && allowed(flags).all(|(verb, _)| verb == Verb::Read);
-    if only_reads && !consumes_by_reading(before, id, &flags.read) { rules.only_listed(Verb::Consume) } else { rules }
 }
 
 /// `config` for the bucket that NATS clients call `KV_config`. `KV_*` must not become every stream.

@@ -1,6 +1,8 @@
 //! `sinew rotate`.
 
-use anyhow::{Result, bail};
+use std::path::PathBuf;
+
+use anyhow::{Context, Result, bail};
 use sinew_access::report::NodeState;
 use sinew_access::{Credential, Name};
 use sinew_link::Identity;
@@ -10,8 +12,10 @@ use crate::cli::Rotate;
 use crate::exit::{Code, usage};
 use crate::human::clean;
 use crate::operator::change::Operator;
+use crate::operator::ended::Secrets;
 use crate::operator::key_file::{hosts_or, profile};
 use crate::operator::outcome::ExpectedNode;
+use crate::output::Output;
 
 pub(super) async fn run(rotate: &Rotate, mut operator: Operator) -> Result<Code> {
     let name = &rotate.name;
@@ -34,6 +38,7 @@ pub(super) async fn run(rotate: &Rotate, mut operator: Operator) -> Result<Code>
         }
     };
     edit.list = edit.list.rotate(name, new)?;
+    edit.secrets = if given.is_some() { Secrets::Given } else { Secrets::Checked };
     if rotate.out.is_some() && identity.is_none() {
         return Err(usage(format!("{name} gets no identity file: leave out --out")));
     }
@@ -47,17 +52,34 @@ pub(super) async fn run(rotate: &Rotate, mut operator: Operator) -> Result<Code>
     if let Some(identity) = identity {
         let hosts = hosts_or(&rotate.at, operator.file.client_hosts())?;
         let profile = profile(operator.file.key.realm(), operator.session.signed().head().version(), &hosts)?;
-        // The old file may be in use, so it stays.
-        let path = rotate.out.clone().unwrap_or_else(|| format!("{name}.new.id").into());
+        let path = rotate.out.clone().map_or_else(|| free_new_path(name, operator.output), Ok)?;
         created = Some(new_login::save(name, &identity.with_profile(profile), &path, false, |_| false)?);
     }
 
     let outcome = operator.commit(edit).await?;
     operator.output.hint(format!("the old one still works; when no program uses it: sinew rotate {name} --finish"));
     match created {
-        Some((fields, text)) => outcome.print_with(operator.output, &fields, &text),
+        Some(login) => {
+            let remedy = format!("The old secret still works. To get a new one: sinew acl undo && sinew rotate {name}");
+            login.print(&outcome, operator.output, &remedy).await
+        }
         None => outcome.print(operator.output),
     }
+}
+
+/// `NAME.new.id`, because `NAME.id` may be in use. The file of an earlier rotation is renamed, so that no key is lost,
+/// and a script that deploys `NAME.new.id` gets the new one.
+fn free_new_path(name: &Name, output: Output) -> Result<PathBuf> {
+    let path = PathBuf::from(format!("{name}.new.id"));
+    if !path.exists() {
+        return Ok(path);
+    }
+
+    let mut earlier = (1..=u32::MAX).map(|number| PathBuf::from(format!("{name}.{number}.id")));
+    let earlier = earlier.find(|path| !path.exists()).context("no file name is left: choose one with --out")?;
+    std::fs::rename(&path, &earlier).with_context(|| format!("cannot rename {}", path.display()))?;
+    output.say_always(format_args!("the earlier {} is now {}", path.display(), earlier.display()));
+    Ok(path)
 }
 
 /// A node that cannot read the new line would refuse both credentials. Only an answer tells that it can.

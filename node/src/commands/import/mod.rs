@@ -74,7 +74,18 @@ pub(super) async fn run(import: &Import, common: &Common, output: Output) -> Res
     }
     let (lines, remarks) = (settings::lines(&plan.settings), settings::remarks(&plan, "# "));
     files::create(&config_file, &format!("# Written by sinew import.\n{lines}{remarks}"))?;
-    report(&plan, &config_file, realm.as_ref(), copied, output)?;
+    let (result, text) = report(&plan, &config_file, realm.as_ref(), copied)?;
+    match &realm {
+        Some(realm) => {
+            let (key, dir, data_dir) = (realm.file.path.display(), dir.display(), data_dir.display());
+            let remedy = format!(
+                "The recovery code is lost. To get a new one, delete {key}, sinew.toml and {JOIN_FILE} in {dir}, and \
+                 what the import has written to {data_dir}. Then import again"
+            );
+            output.secret(&result, &text, &remedy).await?;
+        }
+        None => output.result(&result, text)?,
+    }
     warn_of_unusable_files(&settings, output);
     Ok(Code::Ok)
 }
@@ -144,8 +155,7 @@ fn report(
     config_file: &Path,
     realm: Option<&NewRealm>,
     copied: Option<Retained>,
-    output: Output,
-) -> Result<()> {
+) -> Result<(Value, String)> {
     let (mut result, config_file) = (describe(plan), config_file.display());
     result["config"] = json!(config_file.to_string());
     let mut text = format!("Wrote {config_file}\n");
@@ -168,5 +178,5 @@ fn report(
         )?;
     }
     write!(text, "{}\nStop the old server, and run:\n  sinew up --config {config_file}", settings::remarks(plan, ""))?;
-    Ok(output.result(&result, text)?)
+    Ok((result, text))
 }
