@@ -10,6 +10,7 @@ use sinew_core::Interval;
 use sinew_topic::Pattern;
 use sinew_wire::MAX_LARGE_PAYLOAD;
 use sinew_wire::entry::EntryLimits;
+use sinew_wire::forward::REACHES_OFFLINE;
 use sinew_wire::forward::{Flags, ForwardHeader, GroupList};
 use sinew_wire::piece::PieceHeader;
 use sinew_wire::stream::DURABLE_INSTANCE;
@@ -209,7 +210,8 @@ impl Inbound {
         let limits = EntryLimits { payload: MAX_LARGE_PAYLOAD, ..hub.shared.forwarding.limits.entry };
         let mut run =
             source.publisher.read_frame(header.topic, is_plain, block, &RunLimits::for_message(limits), now)?;
-        run.hops = header.hops;
+        run.hops = header.hops & !REACHES_OFFLINE;
+        run.reaches_offline = header.hops & REACHES_OFFLINE != 0;
         run.stamp = header.stamp.into();
         run.memory.take_if(|_| !is_kept);
         run.expire_by(self.expiry);

@@ -23,7 +23,6 @@ use bytes::Bytes;
 use sinew_core::Reservation;
 use sinew_topic::{NameError, Topic};
 use sinew_wire::entry::Summary;
-use sinew_wire::forward::REACHES_OFFLINE;
 use sinew_wire::{Features, Refusal};
 use tokio::sync::Notify;
 
@@ -260,11 +259,7 @@ impl Publisher {
 
     /// As [`Publisher::submit`], for a part of the route. `token` identifies the result to the forwarding node.
     pub(crate) fn submit_to(&mut self, submission: Submission, audience: Audience, token: u64, now: Instant) {
-        let Submission { mut run, wants, deadline, retain, require_subscribers } = submission;
-        // A forwarded run has this mark in its hops.
-        run.reaches_offline |= run.hops & REACHES_OFFLINE != 0;
-        run.hops &= !REACHES_OFFLINE;
-
+        let Submission { run, wants, deadline, retain, require_subscribers } = submission;
         let deadline = wants.and_then(|_| now.checked_add(deadline)).unwrap_or(now);
         let mut work = PendingRun { run, wants, deadline, retain, require_subscribers, audience, token };
         if !self.is_blocked() {

@@ -93,6 +93,10 @@ impl PubSub {
         match Fact::read(pattern) {
             Some((Fact::Latest, marked)) => return remote.set_latest(marked, interest.is_some()),
             Some((Fact::Watched, marked)) => return self.set_watched(remote, pattern, &marked, interest.is_some()),
+            Some((Fact::Roamers, marked)) => {
+                self.0.interest.awaited.set_mark(remote.number, &marked, interest.as_ref());
+                return true;
+            }
             _ => {}
         }
 
@@ -204,6 +208,7 @@ impl PubSub {
         for (pattern, key) in interests {
             self.remove_interest(key, &pattern);
         }
+        self.0.interest.awaited.forget(remote.number);
         self.0.nodes.write().retain(|_, known| !Arc::ptr_eq(known, remote));
         self.0.has_removed_nodes.store(true, Ordering::Release);
         self.0.followers.touch_all();

@@ -4,14 +4,11 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use sinew_connection::clock;
-use sinew_topic::Pattern;
 
 use crate::client::ClientState;
-use crate::facts::Fact;
 use crate::hub::{Hub, PubSub};
 use crate::interest::roamers::client_tag;
 use crate::node::Remote;
-use crate::reach::NodeInterest;
 use crate::run::Origin;
 use crate::shard::Shard;
 use crate::subscribe::{Predecessor, SubscribeError};
@@ -90,21 +87,9 @@ impl PubSub {
         self.0.interest.unlist(subscription, true);
     }
 
-    /// The same for the roaming clients of a node that has restarted or left.
+    /// The same for the roaming clients of a node that has restarted or left. Call it before [`PubSub::remove_remote`].
     pub fn await_subscribers_of(&self, remote: &Remote) {
         self.0.interest.awaited.expect_all(remote.number);
-    }
-
-    /// Forgets the roaming clients of a removed node, unless they are awaited.
-    pub fn forget_subscribers_of(&self, remote: &Remote) {
-        self.0.interest.awaited.forget(remote.number);
-    }
-
-    /// Takes an announcement of another node if it names roaming clients. Returns whether it does.
-    pub fn take_roamers(&self, remote: &Remote, announced: &Pattern, value: Option<&NodeInterest>) -> bool {
-        let Some((Fact::Roamers, pattern)) = Fact::read(announced) else { return false };
-        self.0.interest.awaited.set_mark(remote.number, &pattern, value);
-        true
     }
 
     /// Removes a suspended subscription for good.

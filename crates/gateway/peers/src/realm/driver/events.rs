@@ -175,7 +175,6 @@ impl Driver {
     /// Ends an incarnation. Messages that are queued for it are dropped and counted.
     fn end(&self, member: Arc<Member>) {
         self.report_farewell(member.peer);
-        self.pubsub.forget_subscribers_of(&member.remote);
         self.pubsub.remove_remote(&member.remote);
         self.context.tasks.spawn(async move { member.retire().await });
     }
@@ -291,9 +290,7 @@ impl Driver {
                     self.overlooked.add(&self.pubsub, &member.remote, &pattern, interest, delay);
                 }
                 member.remote.knows(version);
-                if !self.pubsub.take_roamers(&member.remote, &pattern, interest.as_ref())
-                    && !self.pubsub.set_remote_interest(&member.remote, &pattern, interest)
-                {
+                if !self.pubsub.set_remote_interest(&member.remote, &pattern, interest) {
                     self.context.counters.interest_refused.inc();
                 }
             }
