@@ -7,7 +7,7 @@
 //! | `client`, `sessions` | a session without a connection |
 //! | `wills` | publishing and storing a will, unless its client is back |
 //! | `withdraw` | keeping messages out of the store that their client sends again elsewhere |
-//! | `saver`, `records`, `file`, `barrier` | saving sessions |
+//! | `saver`, `saving`, `records`, `file`, `barrier` | saving sessions |
 //! | `send`, `receive` | moving them to another node |
 //! | `backup`, `backups`, `compare` | recovering them when a node fails, and finding their copies when it returns |
 //! | `fill` | reading from the store what they have missed |
@@ -29,6 +29,7 @@ mod receive;
 mod records;
 mod registry;
 mod saver;
+mod saving;
 mod send;
 mod sessions;
 mod takeover;
@@ -56,7 +57,8 @@ use self::client::Client;
 pub use self::file::SessionFileError;
 use self::key::Key;
 use self::registry::{Hold, Request};
-use self::saver::{Saver, Saving};
+use self::saver::Saver;
+use self::saving::Saving;
 use self::sessions::Sessions;
 use self::takeover::take_over;
 use crate::connection::Connection;
