@@ -30,8 +30,8 @@ type Expiring = (Entry, Option<Instant>);
 pub(crate) struct LocalCopy {
     pub(crate) source: ViewSource,
     pub(crate) entries: Entries,
-    /// The entries from before a reload that the node has not sent again. A node that is catching up may have an older
-    /// value, which is kept here until the node is complete.
+    /// The entries from before a reload that the node has not sent again. A node that is behind may have sent an older
+    /// value instead, which is noted here until that node has the newer one.
     unconfirmed: HashMap<Key, Option<Expiring>>,
     /// The client may have lost the permission for those, so they do not wait for a complete list.
     pub(crate) may_be_denied: bool,
