@@ -88,9 +88,9 @@ __all__ = [
     "Job", "JobInfo", "JobLost", "Json", "Lagged", "Lock", "LockLost", "LookupReport", "Match", "Message", "NoProvider",
     "Node", "NotFound", "ObjectInfo", "Objects", "Overloaded", "Presence", "PresenceView", "Queue", "Receipt", "Reply",
     "Report", "Request", "Resumed", "Resync", "RetainedView", "Retry", "Runner", "ScheduleInfo", "Service",
-    "ServiceChange", "ServicesReport", "Serving", "Settled", "Stale", "Stored", "StoredMessage", "Stream", "StreamInfo", "Subscription",
-    "TimedOut", "TopicInfo", "Transaction", "UnknownOutcome", "View", "ViewChange", "WrongRevision", "blocking",
-    "connect", "embedded",
+    "ServiceChange", "ServicesReport", "Serving", "Settled", "Stale", "Stored", "StoredMessage", "Stream", "StreamInfo",
+    "Subscription", "TimedOut", "TopicInfo", "Transaction", "UnknownOutcome", "View", "ViewChange", "WrongRevision",
+    "blocking", "connect", "embedded",
 ]  # fmt: skip
 
 if not _typing.TYPE_CHECKING:

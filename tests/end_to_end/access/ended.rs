@@ -81,7 +81,10 @@ async fn a_recovery_keeps_what_was_ended_later() -> Result<()> {
     for (file, code) in [("revoked", 6), ("rotated", 6), ("rotated.new", 6), ("wanted", 0)] {
         user.expect(&format!("sinew pub a x --identity {file}.id"), code, "").await?;
     }
-    Ok(())
+
+    // The newer key may be a thief's, so an earlier line does not get it.
+    user.expect("sinew acl undo --to 4 --yes", 0, "rotated gets no line").await?;
+    user.expect("sinew pub a x --identity rotated.new.id", 6, "").await.map(drop)
 }
 
 #[tokio::test]

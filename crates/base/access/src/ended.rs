@@ -32,7 +32,10 @@ impl EndedSecrets {
         let mut recent = std::mem::take(&mut self.recent);
         // The first list after a recovery names no ancestor.
         let parent = recent.iter().rfind(|(earlier, _)| head.includes(earlier)).or_else(|| recent.back());
-        if let Some((_, parent)) = parent {
+        if let Some((earlier, parent)) = parent {
+            if earlier.version().signer != head.version().signer {
+                self.read_recovery(&list);
+            }
             self.read_change(parent, &list);
         }
 
@@ -41,6 +44,13 @@ impl EndedSecrets {
         }
         recent.push_back((head.clone(), list));
         self.recent = recent;
+    }
+
+    /// A thief may have chosen the newer secrets, so a recovery ends those that it does not keep.
+    fn read_recovery(&mut self, recovered: &List) {
+        let kept = recovered.secrets();
+        let newer = std::mem::take(&mut self.successors);
+        self.ended.extend(newer.values().flat_map(secrets_of).filter(|secret| !kept.contains(secret)));
     }
 
     /// Reads the step from one list to a list that derives from it.
