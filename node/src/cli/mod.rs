@@ -364,6 +364,7 @@ mod tests {
                     ("serve", "cache-shared") => "serve-cache-shared",
                     // The tests in `variables` check these, whose names have the whole path of the command.
                     ("sub" | "ls" | "load" | "info" | "export" | "history", "stale")
+                    | (_, "revive")
                     | ("call" | "req", "for-version") => {
                         continue;
                     }

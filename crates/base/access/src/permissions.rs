@@ -319,8 +319,10 @@ impl Permissions {
 
     /// Whether they are the same client's, and allow all that `earlier` allowed.
     pub fn includes(&self, earlier: &Self) -> bool {
+        // A login gets its first `consume` together with its first `subscribe`. Before, it could take no messages.
+        let read_nothing = [Verb::Subscribe, Verb::Read].into_iter().all(|verb| earlier.allowed(verb).next().is_none());
         let keeps = |verb| {
-            self.lists(verb) == earlier.lists(verb)
+            (self.lists(verb) == earlier.lists(verb) || (verb == Verb::Consume && read_nothing && self.lists(verb)))
                 && earlier.allowed(verb).all(|(_, old)| self.allowed(verb).any(|(_, new)| covers(new, old)))
                 && self.denied(verb).all(|new| earlier.denied(verb).any(|old| covers(old, new)))
         };
