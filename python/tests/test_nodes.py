@@ -183,7 +183,7 @@ def test_a_revoked_worker_is_told_why_it_ends(start, meeting_point):
         with pytest.raises(sinew.Denied, match="revoked"):
             wait()
 
-    with pytest.raises(sinew.ConnectError):
+    with pytest.raises(sinew.Denied, match="revoked"):
         client.close()
 
 

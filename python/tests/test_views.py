@@ -259,7 +259,7 @@ def test_the_node_adds_the_login_and_a_revoked_client_leaves(secured: str) -> No
         room.wait_complete(PATIENCE)
         assert [one.name for one in room.instances] == ["rooms.sales.bob"]
 
-    with contextlib.suppress(sinew.ConnectError):
+    with contextlib.suppress(sinew.Denied):
         ann.close()
 
 

@@ -105,6 +105,7 @@ impl Realm {
             join: JoinConfig {
                 seeds: config.mesh.bootstrap.clone(),
                 invite: invite.map(Into::into),
+                has_data_dir: config.data_dir.is_some(),
                 uses_mdns: component_config::overlay(config).mdns,
                 remembered: former,
                 local_nodes: meeting.clone().map(|meeting| meeting as _),

@@ -78,8 +78,9 @@ impl<'a> Sightings<'a> {
             silent: silent_seeds.into_iter().chain(self.silent_hosts()).collect(),
         };
 
-        // Only a running realm makes a later invite. So it names that realm, and any member is the answer.
-        if addresses.count == 0 && config.invite.is_some_and(|invite| invite.is_later) {
+        // Only a running realm makes a later invite. So it names that realm, and any member is the answer. A node without
+        // a data directory does not remember that answer, and would wait again whenever it starts offline.
+        if addresses.count == 0 && config.has_data_dir && config.invite.is_some_and(|invite| invite.is_later) {
             addresses.count = 1;
             addresses.is_answered = self.member_count > 0;
             addresses.silent.extend((self.member_count == 0).then(|| UNNAMED_REALM.to_owned()));

@@ -23,6 +23,8 @@ pub struct JoinConfig {
     pub seeds: Vec<String>,
     /// The invite that the node has started with.
     pub invite: Option<InviteAtStart>,
+    /// Whether the node has a data directory.
+    pub has_data_dir: bool,
     /// Whether the overlay searches the local network by multicast DNS.
     pub uses_mdns: bool,
     /// The members that this node knew in its last run.
