@@ -475,7 +475,7 @@ def test_a_reload_reports_only_the_values_that_have_changed(sinew_client: Client
 
     cable.unplug()
     assert config.next(PATIENCE) == sinew.ViewChange("incomplete")
-    for name, value in {"changed": "new", "gone": "", "new": "new"}.items():
+    for name, value in {"changed": "new", "gone": b"", "new": "new"}.items():
         retain(sinew_client, f"config.{name}", value)
     assert [message.text for message in config.values()] == ["old"] * 3
 
