@@ -123,7 +123,8 @@ def test_the_nodes_of_a_local_mesh_leave_the_realm_with_their_directory(nodes):
 
 def test_a_script_is_told_that_its_pipe_is_not_published(nodes):
     node = nodes.node(listen=())
-    assert b"pass '-'" in node.sinew("pub", "a", input=b"lost").stderr
+    refused = node.sinew("pub", "a", input=b"lost", check=False)
+    assert refused.returncode == 2 and b"pass '-'" in refused.stderr
     assert not node.sinew("pub", "a", stdin=subprocess.DEVNULL).stderr
 
 

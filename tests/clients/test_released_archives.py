@@ -132,7 +132,10 @@ def check_marks(node):
     for stream in ("marked-messages", "marked-keys", "marked-jobs"):
         assert [(row["payload"], row.get("headers", {})) for row in rows(node, f"stream export {stream}")] == list(MARKED.values()), stream
 
-    retained = rows(node, f"sub marked.* --last --count={len(MARKED)}")
+    # A node that was restored alone misses the members that it remembers.
+    retained = rows(node, f"sub marked.* --last --stale --count={len(MARKED)}")
+    for row in retained:
+        row.get("headers", {}).pop("Sinew-Stale", None)
     assert {row["topic"].removeprefix("marked."): (row["payload"], row.get("headers", {})) for row in retained} == MARKED
 
 
@@ -325,10 +328,18 @@ def test_copies_between_a_leaf_and_its_hub_go_on_where_they_were(nodes, has):
 def test_a_mirror_and_sources_go_on_where_they_were(nodes, has):
     hub = start(nodes, "hub", listen=("nats",))
     wait_for_format(hub)
-    assert (len(payloads(hub, "mirror")), len(payloads(hub, "all"))) == (3, 6)
+
+    def copied(stream):
+        return len(rows(hub, f"stream export {stream} --stale"))
+
+    def is_current(stream):
+        return run(hub, f"stream export {stream}", check=False).returncode == 0
+
+    assert (copied("mirror"), copied("all")) == (3, 6)
 
     def check_copies(last):
-        wait_until(lambda: len(payloads(hub, "mirror")) >= last and len(payloads(hub, "all")) >= 2 * last, "the copies have caught up")
+        wait_until(lambda: copied("mirror") >= last and copied("all") >= 2 * last, "the copies have caught up")
+        wait_until(lambda: is_current("mirror") and is_current("all"), "the copies count as current")
         assert rows(hub, "stream export mirror") == rows(hub, "stream export east")
         sourced = rows(hub, "stream export all")
         for origin in ("east", "west"):
