@@ -38,9 +38,11 @@ async fn each_node_can_be_killed_under_load_and_comes_back() -> Result<()> {
         let node = cluster.nodes.remove(victim);
         let id = node.id().to_owned();
         let others: Vec<&Node> = cluster.nodes.iter().collect();
-        let lost = Listener::start(&node, "on.it", &[]).await?;
+        // Reports count this subscriber for some time after the restart, so it has a topic of its own.
+        let lost_topic = format!("lost.{victim}");
+        let lost = Listener::start(&node, &lost_topic, &[]).await?;
         for other in &others {
-            ensure!(publish(*other, "on.it", "?", &[]).await?["matched"] == 1);
+            ensure!(publish(*other, &lost_topic, "?", &[]).await?["matched"] == 1);
         }
         let mut flows = Vec::new();
         for (from, to) in [(others[0], others[1]), (others[1], others[0])] {

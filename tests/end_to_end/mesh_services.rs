@@ -17,7 +17,7 @@ const AT_ONCE: Duration = Duration::from_secs(1);
 
 /// The names of the services a node lists.
 async fn listed(node: &Node) -> Result<Vec<String>> {
-    let rows = sinew(&["svc", "ls", "--server", &node.server(), "--json"]).await?.ok()?;
+    let rows = sinew(&["svc", "ls", "--stale", "--server", &node.server(), "--json"]).await?.ok()?;
     rows.iter().map(|row| Ok(row["name"].as_str().with_context(|| format!("name in {row}"))?.to_owned())).collect()
 }
 

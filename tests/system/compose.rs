@@ -67,7 +67,7 @@ async fn still_receives(subscriber: &mut Running, identity: &str, through: usize
     let publishing = async {
         loop {
             let published = sinew(&arguments).await?.ok()?;
-            if published.first().context("a result")?["matched"] == 1 {
+            if published.first().context("a result")?["delivered"] == 1 {
                 return anyhow::Ok(());
             }
         }
