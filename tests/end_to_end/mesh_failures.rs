@@ -16,13 +16,13 @@ const BACK: Duration = Duration::from_secs(5);
 const LEFT: Duration = Duration::from_secs(1);
 
 /// What the others can tell of a node: whether it is up, and how many of its subscribers their reports count as missed.
-async fn forgotten(by: &[&Node], id: &str, missed: u64) -> Result<()> {
+async fn forgotten(by: &[&Node], id: &str, topic: &str, missed: u64) -> Result<()> {
     let gone = |peers: &[sinew_tests::Peer]| peers.iter().all(|peer| peer.node != id || !peer.is_up());
     try_join_all(by.iter().map(|node| async move {
         node.sees("a node go", gone).await?;
-        matches(*node, "on.it", missed).await?;
+        matches(*node, topic, missed).await?;
 
-        let report = publish(*node, "on.it", "?", &[]).await?;
+        let report = publish(*node, topic, "?", &[]).await?;
         ensure!(report["delivered"] == 0, "{report}");
         Ok(())
     }))
@@ -60,7 +60,7 @@ async fn each_node_can_be_killed_under_load_and_comes_back() -> Result<()> {
         let launch = node.kill().await?;
         let killed = Instant::now();
         drop((dying, lost));
-        forgotten(&others, &id, 1).await?;
+        forgotten(&others, &id, &lost_topic, 1).await?;
         aim("a killed node is forgotten", killed.elapsed(), GONE);
         for flow in flows {
             flow.whole().await?;
@@ -100,7 +100,7 @@ async fn a_node_that_leaves_is_forgotten_at_once_and_takes_nothing_with_it() -> 
     let (code, launch) = node.leave().await?;
     let left = Instant::now();
     ensure!(code == Some(0), "it ended with {code:?}");
-    forgotten(&others, &id, 0).await?;
+    forgotten(&others, &id, "on.it", 0).await?;
     aim("a node that left is forgotten", left.elapsed(), LEFT);
     heard.hears("its last words", |all| all.iter().any(|one| one.payload == "goodbye")).await?;
     beside.whole().await?;
