@@ -92,6 +92,11 @@ impl DiscoveryState {
         let is_local = self.is_callable_here(name, now);
         let (table, located) = self.locate(&mut state, name, is_local, since);
 
+        // A provider may have restarted during the pause, and a call to all would take both the old and the new one.
+        if scope == Scope::All && self.knowledge.borrow().was_paused(now) {
+            table.outdate_listings_before(since);
+        }
+
         let (wanted, limit) = match scope {
             Scope::Sample => (self.sample(table, since), self.config.instances_taken),
             Scope::All => {

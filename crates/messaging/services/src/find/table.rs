@@ -152,6 +152,14 @@ impl Table {
         }
     }
 
+    /// Makes the readers that begin at this time or later use no listing that was fetched earlier.
+    pub(crate) fn outdate_listings_before(&mut self, at: Instant) {
+        let is_older = |row: &&mut Row| row.listing.as_ref().is_some_and(|listing| listing.fetched < at);
+        for row in self.rows.values_mut().filter(is_older) {
+            row.outdated = Some(row.outdated.map_or(at, |earlier| earlier.min(at)));
+        }
+    }
+
     /// Makes the readers that begin at this time or later ask every node again.
     pub(crate) fn outdate(&mut self, at: Instant) {
         self.rows.values_mut().for_each(|row| row.outdate(at));
