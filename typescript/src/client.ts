@@ -1,7 +1,8 @@
 import { invalid } from './errors.js';
-import { Answers, toAnswer, toBody } from './calls/answers.js';
+import { Answers, toAnswer, toResult } from './calls/answers.js';
 import { Caller } from './calls/caller.js';
 import { Input } from './calls/input.js';
+import { Result } from './calls/result.js';
 import { specify } from './calls/spec.js';
 import type { Answer, CallOptions, GatherOptions, Items } from './calls/types.js';
 import { checkTimeout } from './check.js';
@@ -13,11 +14,10 @@ import type { Observable } from './core/observable.js';
 import type { Status } from './core/status.js';
 import { renewTokens } from './core/tokens.js';
 import { configure, type ConnectOptions } from './options.js';
-import { Body } from './payload.js';
 import { Publisher } from './topics/publisher.js';
 import { type Subscription, Subscriptions } from './topics/subscription.js';
 import type { PublishOptions, Report, SubscribeOptions, Timed } from './topics/types.js';
-import { ITEMS_IN, ITEMS_OUT } from './wire/calls.js';
+import { ITEMS_IN, ITEMS_OUT, type ReplyFrame } from './wire/calls.js';
 
 /**
  * Returns a client at once, which connects in the background. Its operations wait for the connection.
@@ -132,35 +132,33 @@ export class Client extends Resource {
   }
 
   /**
-   * Calls one provider, and returns its result as {@link Body.value} reads it. With `raw: true` it returns the `Body`
-   * instead, which has the exact bytes and the headers. An error says whether the call was `executed`.
+   * Calls one provider, and returns its result as {@link Result.value} reads it. With `raw: true` it returns the
+   * `Result` instead, which has the exact bytes, the headers and `answeredBy`. An error says whether the call was `executed`.
    */
-  call(name: string, argument: unknown, options: CallOptions & { readonly raw: true }): Promise<Body>;
+  call(name: string, argument: unknown, options: CallOptions & { readonly raw: true }): Promise<Result>;
   call<T = unknown>(name: string, argument?: unknown, options?: CallOptions): Promise<T>;
   async call(name: string, argument?: unknown, options: CallOptions & { raw?: boolean } = {}): Promise<unknown> {
-    const { body, headers } = await this.#caller.begin(specify(this.#connection, name, argument, options, 0));
-    return resultOf(new Body(body, headers), options.raw);
+    return resultOf(await this.#caller.begin(specify(this.#connection, name, argument, options, 0)), options.raw);
   }
 
   /** Sends one argument, and receives a stream of answers. */
   callStream(name: string, argument?: unknown, options: CallOptions = {}): Answers {
     const spec = specify(this.#connection, name, argument, options, ITEMS_OUT);
-    return new Answers(this.#caller, spec, undefined, toBody);
+    return new Answers(this.#caller, spec, undefined, toResult);
   }
 
   /** Sends items, and receives answers at the same time. An exception in `items` cancels the call, and is rethrown. */
   exchange(name: string, items: Items, options: CallOptions = {}): Answers {
     const spec = specify(this.#connection, name, undefined, options, ITEMS_IN | ITEMS_OUT);
-    return new Answers(this.#caller, spec, new Input(items, this.#connection), toBody);
+    return new Answers(this.#caller, spec, new Input(items, this.#connection), toResult);
   }
 
   /** Sends items, and returns the one result, as {@link call} does. */
-  upload(name: string, items: Items, options: CallOptions & { readonly raw: true }): Promise<Body>;
+  upload(name: string, items: Items, options: CallOptions & { readonly raw: true }): Promise<Result>;
   upload<T = unknown>(name: string, items: Items, options?: CallOptions): Promise<T>;
   async upload(name: string, items: Items, options: CallOptions & { raw?: boolean } = {}): Promise<unknown> {
     const spec = specify(this.#connection, name, undefined, options, ITEMS_IN);
-    const { body, headers } = await this.#caller.begin(spec, new Input(items, this.#connection));
-    return resultOf(new Body(body, headers), options.raw);
+    return resultOf(await this.#caller.begin(spec, new Input(items, this.#connection)), options.raw);
   }
 
   /** Calls all providers, and yields their answers as they arrive. */
@@ -204,6 +202,7 @@ export class Client extends Resource {
   }
 }
 
-function resultOf(body: Body, isRaw: boolean | undefined): unknown {
-  return isRaw ? body : body.value();
+function resultOf({ body, headers, answeredBy }: ReplyFrame, isRaw: boolean | undefined): unknown {
+  const result = new Result(body, headers, 0, answeredBy);
+  return isRaw ? result : result.value();
 }

@@ -7,6 +7,7 @@
 
 export type { Answers } from './calls/answers.js';
 export { Reply, type Request } from './calls/request.js';
+export type { AnsweredBy, Result } from './calls/result.js';
 export { serve, type Serving } from './calls/serving.js';
 export type * from './calls/types.js';
 export { type Client, connect } from './client.js';

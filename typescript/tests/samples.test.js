@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
-import { Reader, utf8, Writer } from '../dist/wire/bytes.js';
+import { EMPTY, Reader, utf8, Writer } from '../dist/wire/bytes.js';
 import { readCallFrame, readGathered, writeCallFrame, writeHeld } from '../dist/wire/calls.js';
 import { control, limit, readControl, refusal, refusedRun, writeControl } from '../dist/wire/control.js';
 import { FrameSplitter } from '../dist/wire/frames.js';
@@ -168,7 +168,7 @@ const CHECKS = {
       else if (typeof item === 'boolean') frame.flags = Number(item);
       else frame[camel(key)] = Array.isArray(item) ? Uint8Array.from(item) : idOf(item);
     }
-    assert.deepEqual(readCallFrame(bodyOf(hex)), frame);
+    assert.deepEqual(readCallFrame(bodyOf(hex)), type === 'Reply' ? { answeredBy: EMPTY, ...frame } : frame);
     assert.equal(
       written((out) => writeCallFrame(out, frame)),
       hex,

@@ -7,24 +7,28 @@ import { readGathered, Status } from '../wire/calls.js';
 import { peerId } from '../wire/peer.js';
 import type { Caller } from './caller.js';
 import type { Input } from './input.js';
-import { asItem, type Item, type Pipe } from './pipe.js';
+import type { Outgoing } from './outgoing.js';
+import { asItem, type Item } from './pipe.js';
+import { type AnsweredBy, readAnsweredBy, Result } from './result.js';
 import { failure, type Spec } from './spec.js';
 import type { Answer } from './types.js';
+
+type Convert<T> = (item: Item, answeredBy: Uint8Array | undefined) => T;
 
 /**
  * The answers of a streaming call. The loop ends normally only if the stream is complete, and leaving the loop cancels
  * the call. The provider waits while unread answers fill the window.
  */
-export class Answers<T = Body> extends Feed<T> {
+export class Answers<T = Result> extends Feed<T> {
   readonly #stop = new AbortController();
   readonly #signal: AbortSignal | undefined;
-  readonly #convert: (item: Item) => T;
+  readonly #convert: Convert<T>;
   #stopListening = nothing;
-  #pipe: Pipe | undefined;
+  #pipe: Outgoing | undefined;
   #last: Item | undefined;
 
   /** @internal */
-  constructor(caller: Caller, spec: Spec, input: Input | undefined, convert: (item: Item) => T) {
+  constructor(caller: Caller, spec: Spec, input: Input | undefined, convert: Convert<T>) {
     super();
     const { signal } = spec;
     const abort = (): void => {
@@ -35,14 +39,17 @@ export class Answers<T = Body> extends Feed<T> {
     if (signal?.aborted) abort();
     else this.#stopListening = onAbort(signal, abort);
 
-    const onOpen = (pipe: Pipe): void => {
+    const onOpen = (pipe: Outgoing): void => {
       this.#pipe = pipe;
       pipe.onChange = () => {
         if (pipe.isOpen) this.wake();
       };
     };
     caller.begin({ ...spec, signal: this.#stop.signal }, input, onOpen).then(
-      ({ body, headers }) => {
+      ({ body, headers, answeredBy }) => {
+        // A stream without items names its provider only in its reply.
+        if (this.#pipe && answeredBy?.length) this.#pipe.answeredBy = detached(answeredBy);
+
         // A handler that returns a plain result has answered with one item.
         this.#last = asItem(detached(body), new Body(body, headers).mark);
         this.end();
@@ -51,6 +58,11 @@ export class Answers<T = Body> extends Feed<T> {
         this.end(error as Error);
       },
     );
+  }
+
+  /** Who answers. It is known from the first item on, except through a node of release 0.2.0, and for `gather`. */
+  get answeredBy(): AnsweredBy | undefined {
+    return readAnsweredBy(this.#pipe?.answeredBy);
   }
 
   /** @internal */
@@ -65,7 +77,7 @@ export class Answers<T = Body> extends Feed<T> {
       void this.close();
       throw cancelled(this.#signal, 'maybe');
     }
-    return item && this.#convert(item);
+    return item && this.#convert(item, this.#pipe?.answeredBy);
   }
 
   /** @internal */
@@ -76,8 +88,8 @@ export class Answers<T = Body> extends Feed<T> {
 }
 
 /** @internal */
-export function toBody({ bytes, mark }: Item): Body {
-  return new Body(bytes, EMPTY, mark);
+export function toResult({ bytes, mark }: Item, answeredBy: Uint8Array | undefined): Result {
+  return new Result(bytes, EMPTY, mark, answeredBy);
 }
 
 /** @internal */

@@ -68,7 +68,9 @@ export class Caller implements Part {
     connection.onFrame(CALL, (body, link) => {
       const frame = this.readFrame(body);
       const isOwn =
-        frame.type === 'Reply' || ((frame.type === 'Data' || frame.type === 'Credit') && !(frame.flags & CALLER));
+        frame.type === 'Data' || frame.type === 'Credit'
+          ? !(frame.flags & CALLER)
+          : frame.type === 'Reply' || frame.type === 'Answering';
       if (isOwn) this.#open.get(frame.call)?.handle(frame);
       else this.onIncoming?.(frame, link);
     });

@@ -3,7 +3,7 @@ import { now } from '../core/alarms.js';
 import type { Connection } from '../core/connection.js';
 import type { Link } from '../core/link.js';
 import { cancelled, SinewError } from '../errors.js';
-import { EMPTY } from '../wire/bytes.js';
+import { detached, EMPTY } from '../wire/bytes.js';
 import { ACCEPTED, AGAIN, CALLER, type CallFrame, END, INITIAL_WINDOW, ITEMS_OUT } from '../wire/calls.js';
 import { MAX_CHUNK, MORE, MOVABLE, type ReplyFrame, Status } from '../wire/calls.js';
 import type { Input } from './input.js';
@@ -23,6 +23,9 @@ export type End =
 export class Outgoing extends Pipe {
   /** Whether a provider has answered in part, so that the call cannot be repeated. */
   hasAnswered = false;
+
+  /** The provider of the items, as the node has named it. */
+  answeredBy: Uint8Array | undefined;
 
   readonly #connection: Connection;
   readonly #input: Input | undefined;
@@ -84,6 +87,8 @@ export class Outgoing extends Pipe {
       const body = frame.status <= Status.application ? this.rest(frame.body) : frame.body;
       if (body.length > this.#connection.config.maxCallBytes) this.#tooLarge();
       else this.#end(body === frame.body ? frame : { ...frame, body });
+    } else if (frame.type === 'Answering') {
+      this.answeredBy = detached(frame.answeredBy);
     } else if (frame.type === 'Credit') {
       this.#input?.forget();
       this.grant(frame.bytes);

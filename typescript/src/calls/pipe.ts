@@ -4,7 +4,7 @@ import type { Link } from '../core/link.js';
 import { Queue } from '../core/queue.js';
 import { BYTES, type Packed, TEXT } from '../encode.js';
 import { concat, detached, EMPTY, type Id } from '../wire/bytes.js';
-import { type CallFrame, END_ITEM, MARK_SHIFT, MAX_CHUNK, type ReplyFrame, writeCallerFrame } from '../wire/calls.js';
+import { type CallerFrame, END_ITEM, MARK_SHIFT, MAX_CHUNK, writeCallerFrame } from '../wire/calls.js';
 import type { Items } from './items.js';
 
 /** A node may reduce a window to 64 KiB, so a higher threshold for returning credit might never be reached. */
@@ -85,7 +85,7 @@ export class Pipe {
     this.#threshold = Math.min(window / 2, GRANT_BYTES);
   }
 
-  write(frame: Exclude<CallFrame, ReplyFrame>): void {
+  write(frame: CallerFrame): void {
     writeCallerFrame(this.link.batch(), frame);
   }
 

@@ -3,6 +3,7 @@ import type { Body, HeadersInit } from '../payload.js';
 import type { Instance, ServiceOptions } from '../services/types.js';
 import type { Timed } from '../topics/types.js';
 import type { Request } from './request.js';
+import type { AnsweredBy } from './result.js';
 
 export type { Items } from './items.js';
 
@@ -38,8 +39,8 @@ export interface CallOptions extends Timed {
   /** For a streaming call: the timeout covers only the opening. The provider must allow that. */
   readonly endless?: boolean | undefined;
 
-  /** Calls only this result of `lookup`. */
-  readonly instance?: Instance | undefined;
+  /** Calls only this instance: a result of `lookup`, or the `answeredBy` of an earlier call. */
+  readonly instance?: Instance | AnsweredBy | undefined;
 
   /** Calls only providers of this version, or fails. */
   readonly version?: string | undefined;

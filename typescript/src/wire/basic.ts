@@ -32,6 +32,7 @@ const FEATURE_BITS = [
   48, // lasting calls
   50, // leases
   52, // transactions
+  56, // release 0.3.0
   57, // release 0.2.0
   60, // lookup reports, lists of nodes, notices
   62, // priorities, timing, live views

@@ -83,17 +83,23 @@ export interface ReplyFrame extends Outcome {
   readonly load: number;
   readonly retryAfterMs: number;
   readonly health: number;
+
+  /** Only a node names the provider, and only if it knows one. */
+  readonly answeredBy?: Uint8Array | undefined;
   readonly headers: Uint8Array;
 }
 
-export type CallFrame =
+/** The frames that both sides of a call write, and a caller's request. */
+export type CallerFrame =
   | RequestFrame
-  | ReplyFrame
   | { readonly type: 'Data'; readonly flags: number; readonly call: Id; readonly body: Uint8Array }
   | { readonly type: 'Credit'; readonly flags: number; readonly call: Id; readonly bytes: number }
   | { readonly type: 'Cancel'; readonly call: Id };
 
-export function writeCallFrame(out: Writer, frame: CallFrame): void {
+export type CallFrame =
+  CallerFrame | ReplyFrame | { readonly type: 'Answering'; readonly call: Id; readonly answeredBy: Uint8Array };
+
+export function writeCallFrame(out: Writer, frame: CallerFrame | ReplyFrame): void {
   if (frame.type !== 'Reply') {
     writeCallerFrame(out, frame);
     return;
@@ -106,7 +112,7 @@ export function writeCallFrame(out: Writer, frame: CallFrame): void {
 }
 
 /** Writes any frame but a reply. A page that serves nothing loads only this part. */
-export function writeCallerFrame(out: Writer, frame: Exclude<CallFrame, ReplyFrame>): void {
+export function writeCallerFrame(out: Writer, frame: CallerFrame): void {
   const start = beginFrame(out, CALL);
   switch (frame.type) {
     case 'Request':
@@ -148,10 +154,21 @@ export function readCallerFrame(from: Reader): CallFrame {
     case 2: {
       const load = from.u32();
       const retryAfterMs = from.u32();
-      const health = from.u16();
-      const headers = from.bytes(from.u16());
-      const body = from.bytes();
-      return { type: 'Reply', status: flags, code: detail, call, load, retryAfterMs, health, headers, body };
+      const health = from.u8();
+      const answeredByLength = from.u8();
+      const headersLength = from.u16();
+      return {
+        type: 'Reply',
+        status: flags,
+        code: detail,
+        call,
+        load,
+        retryAfterMs,
+        health,
+        answeredBy: from.bytes(answeredByLength),
+        headers: from.bytes(headersLength),
+        body: from.bytes(),
+      };
     }
     case 3:
       return { type: 'Data', flags, call, body: from.bytes() };
@@ -159,6 +176,8 @@ export function readCallerFrame(from: Reader): CallFrame {
       return { type: 'Credit', flags, call, bytes: from.u32() };
     case 5:
       return { type: 'Cancel', call };
+    case 7:
+      return { type: 'Answering', call, answeredBy: from.bytes() };
     default:
       throw new RangeError(`a call frame has the unknown kind ${kind}`);
   }
