@@ -150,7 +150,7 @@ export class Client extends Resource {
   /** Sends items, and receives answers at the same time. An exception in `items` cancels the call, and is rethrown. */
   exchange(name: string, items: Items, options: CallOptions = {}): Answers {
     const spec = specify(this.#connection, name, undefined, options, ITEMS_IN | ITEMS_OUT);
-    return new Answers(this.#caller, spec, new Input(items, this.#connection), toResult);
+    return new Answers(this.#caller, spec, new Input(name, items, this.#connection), toResult);
   }
 
   /** Sends items, and returns the one result, as {@link call} does. */
@@ -158,7 +158,7 @@ export class Client extends Resource {
   upload<T = unknown>(name: string, items: Items, options?: CallOptions): Promise<T>;
   async upload(name: string, items: Items, options: CallOptions & { raw?: boolean } = {}): Promise<unknown> {
     const spec = specify(this.#connection, name, undefined, options, ITEMS_IN);
-    return resultOf(await this.#caller.begin(spec, new Input(items, this.#connection)), options.raw);
+    return resultOf(await this.#caller.begin(spec, new Input(name, items, this.#connection)), options.raw);
   }
 
   /** Calls all providers, and yields their answers as they arrive. */

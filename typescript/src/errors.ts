@@ -25,7 +25,7 @@ export type ErrorCode =
   | 'invalid-argument'
   /** The worker no longer holds the job: it was delivered again, cancelled, finished or given up. */
   | 'job-lost'
-  /** Messages were dropped. This is only ever passed to `onWarning`. */
+  /** Messages or items were dropped. This is only ever passed to `onWarning`. */
   | 'lagged'
   /** Nobody serves the procedure. */
   | 'no-provider'

@@ -6,6 +6,7 @@
  */
 
 export type { Answers } from './calls/answers.js';
+export { open, type OpenCall } from './calls/open.js';
 export { Reply, type Request } from './calls/request.js';
 export type { AnsweredBy, Result } from './calls/result.js';
 export { serve, type Serving } from './calls/serving.js';

@@ -44,6 +44,9 @@ export class Answers<T = Result> extends Feed<T> {
       pipe.onChange = () => {
         if (pipe.isOpen) this.wake();
       };
+
+      // A loop that already waits begins to count the silence.
+      this.wake();
     };
     caller.begin({ ...spec, signal: this.#stop.signal }, input, onOpen).then(
       ({ body, headers, answeredBy }) => {
@@ -68,6 +71,7 @@ export class Answers<T = Result> extends Feed<T> {
   /** @internal */
   protected take(): T | undefined {
     let item = this.#pipe?.take();
+    this.#pipe?.limitSilence(!item);
     if (!item) {
       item = this.#last;
       this.#last = undefined;

@@ -130,6 +130,8 @@ export class Caller implements Part {
         }
       }
     } catch (error) {
+      input?.close(error instanceof SinewError && error.executed === 'no');
+
       // The last attempt must not deny what an earlier one may have done.
       if (!earlier || !(error instanceof SinewError) || error.executed !== 'no') throw error;
       throw new SinewError(error.code, error.message, { executed: 'maybe', cause: earlier });

@@ -1,6 +1,7 @@
+import { nothing } from '../core/abort.js';
 import type { Connection } from '../core/connection.js';
 import type { Packed } from '../encode.js';
-import { invalid } from '../errors.js';
+import { invalid, SinewError } from '../errors.js';
 import { checkSize, pack } from '../payload.js';
 import { EMPTY } from '../wire/bytes.js';
 import { END } from '../wire/calls.js';
@@ -12,16 +13,34 @@ const MAX_KEPT = 4096;
 
 /** The stream that a caller sends. It keeps its first items, so that a call which was not executed can be repeated. */
 export class Input {
+  /** How many items the current attempt has sent in full. The end of the stream counts as one. */
+  sent = 0;
+
+  /** It is called after each of these. */
+  onSent = nothing;
+
+  /** It is called if the call has ended without sending an item that was taken from the source. */
+  onLoss = nothing;
+
   readonly #items: ReturnType<typeof iterate>;
   readonly #connection: Connection;
   #kept: Promise<Packed | undefined>[] | undefined = [];
+  #taken = 0;
+  #isClosed = false;
 
-  constructor(items: Items, connection: Connection) {
+  constructor(procedure: string, items: Items, connection: Connection) {
     if (typeof items !== 'object' || ArrayBuffer.isView(items) || items instanceof Blob) {
       throw invalid('the items are an iterable of payloads, and not one payload');
     }
     this.#items = iterate(items);
     this.#connection = connection;
+
+    // An array still has its items afterwards.
+    if (Array.isArray(items)) return;
+    this.onLoss = () => {
+      const loss = 'an item was taken from the source and not sent, because the call has ended';
+      connection.warn(new SinewError('lagged', `${procedure}: ${loss}; send with open() to keep such items`));
+    };
   }
 
   get isRepeatable(): boolean {
@@ -36,6 +55,8 @@ export class Input {
   /** Sends all items. It fails with the error of their source, unless the call has ended. */
   async sendTo(pipe: Pipe): Promise<void> {
     const repeated = [...(this.#kept ?? [])];
+    this.sent = 0;
+
     while (pipe.isOpen) {
       let next = repeated.shift();
       if (!next) {
@@ -44,23 +65,43 @@ export class Input {
       }
 
       const item = await next;
-      await (item ? pipe.sendItem(item) : pipe.send(EMPTY, END));
+      if (!(await (item ? pipe.sendItem(item) : pipe.send(EMPTY, END)))) return;
+
+      this.sent++;
+      this.onSent();
       if (!item) return;
     }
   }
 
-  close(): void {
+  /** @param hasReachedNobody - The call was not executed, so what it has sent is lost too. */
+  close(hasReachedNobody?: boolean): void {
+    if (this.#isClosed) return;
+    this.#isClosed = true;
+
     dismiss(this.#items);
+    if (this.#taken > (hasReachedNobody ? 0 : this.sent)) this.onLoss();
   }
 
   async #next(): Promise<Packed | undefined> {
     const { done, value } = await this.#items.next();
     if (done) return undefined;
 
-    const [item, mark] = pack(value);
-    checkSize('an item', item.length, this.#connection.config.maxCallBytes);
+    // A generator that is waiting cannot be stopped, and yields once more.
+    if (this.#isClosed) {
+      this.onLoss();
+      return undefined;
+    }
+
+    const [item, mark] = packItem(value, this.#connection);
+    this.#taken++;
 
     // The source may reuse its buffer for the next item.
     return [this.#kept ? new Uint8Array(item) : item, mark];
   }
+}
+
+export function packItem(value: unknown, connection: Connection): Packed {
+  const packed = pack(value);
+  checkSize('an item', packed[0].length, connection.config.maxCallBytes);
+  return packed;
 }

@@ -13,6 +13,9 @@ import type { Spec } from './spec.js';
 /** The node enforces the deadline. If it does not answer, the client gives up this much later. */
 const GRACE = 500;
 
+/** After the event loop was blocked, timers run first. In this time, what has arrived meanwhile is read. */
+const CATCH_UP = 20;
+
 const NOBODY = new Uint8Array(32);
 
 /** How an attempt has ended. `wasSent` says whether the request may have reached the node. */
@@ -33,6 +36,7 @@ export class Outgoing extends Pipe {
   readonly #batch: number;
   readonly #stopTimer: () => void;
   #stopListening = nothing;
+  #stopIdleTimer = nothing;
 
   constructor(
     connection: Connection,
@@ -103,12 +107,28 @@ export class Outgoing extends Pipe {
       if (frame.flags === ACCEPTED) {
         this.#stopTimer();
         this.#sendData();
+        this.onChange();
       } else if (this.receive(frame, (this.spec.flags & ITEMS_OUT) !== 0)) {
         this.onChange();
       } else {
         this.#tooLarge();
       }
     }
+  }
+
+  /** Counts the provider's silence from now on if the program waits for an item, and otherwise stops counting. */
+  limitSilence(isWaiting: boolean): void {
+    const { procedure, idleTimeout, isEndless } = this.spec;
+    this.#stopIdleTimer();
+    if (idleTimeout === Infinity || !isWaiting || !this.isOpen || (isEndless && !this.hasAnswered)) return;
+
+    const { alarms } = this.#connection;
+    this.#stopIdleTimer = alarms.after(idleTimeout, () => {
+      this.#stopIdleTimer = alarms.after(CATCH_UP, () => {
+        const text = `${procedure}: the provider has sent nothing for ${idleTimeout} ms`;
+        this.#cancel(new SinewError('timed-out', text, { executed: 'maybe' }));
+      });
+    });
   }
 
   lose(cause: SinewError): void {
@@ -138,6 +158,7 @@ export class Outgoing extends Pipe {
 
   #end(end: End): void {
     this.#stopTimer();
+    this.#stopIdleTimer();
     this.#stopListening();
     this.close();
     this.#onEnd(end, this);

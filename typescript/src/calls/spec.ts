@@ -33,6 +33,7 @@ export interface Spec {
   readonly version: string | undefined;
   readonly body: Uint8Array;
   readonly until: number;
+  readonly idleTimeout: number;
   readonly isEndless: boolean;
   readonly isPatient: boolean;
   readonly signal: AbortSignal | undefined;
@@ -84,6 +85,7 @@ export function specify(
     version,
     body,
     until: now() + Math.min(timeout, parent?.timeLeft ?? Infinity),
+    idleTimeout: checkNumber('idleTimeout', options.idleTimeout ?? Infinity, 1, Infinity),
     isEndless,
     isPatient: options.patient === true,
     signal: options.signal ?? parent?.signal,

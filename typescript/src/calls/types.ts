@@ -39,6 +39,12 @@ export interface CallOptions extends Timed {
   /** For a streaming call: the timeout covers only the opening. The provider must allow that. */
   readonly endless?: boolean | undefined;
 
+  /**
+   * For a stream of answers: cancels the call with `'timed-out'` once the loop has waited this many milliseconds while
+   * the provider has sent nothing. For an endless stream, it counts from the acceptance on. By default there is no limit.
+   */
+  readonly idleTimeout?: number | undefined;
+
   /** Calls only this instance: a result of `lookup`, or the `answeredBy` of an earlier call. */
   readonly instance?: Instance | AnsweredBy | undefined;
 
