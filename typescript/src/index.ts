@@ -6,7 +6,9 @@
  */
 
 export type { Answers } from './calls/answers.js';
+export { describe, type Description } from './calls/describe.js';
 export { open, type OpenCall } from './calls/open.js';
+export { type Procedure, procedure, type StreamProcedure, streamProcedure } from './calls/procedure.js';
 export { Reply, type Request } from './calls/request.js';
 export type { AnsweredBy, Result } from './calls/result.js';
 export { serve, type Serving } from './calls/serving.js';

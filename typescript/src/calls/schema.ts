@@ -6,6 +6,9 @@ import type { Schema } from './types.js';
 
 const MAX_SCHEMA_BYTES = 60 << 10;
 
+/** A schema with the keys of the protocol. */
+export type WireSchema = { argument?: object; result?: object; input_item?: object; output_item?: object };
+
 /** Checks the option `schema`, and returns a copy with the keys of the protocol. */
 export function checkSchema(schema: Schema): unknown {
   checkOptions(schema, ['argument', 'result', 'inputItem', 'outputItem']);
@@ -19,4 +22,9 @@ export function checkSchema(schema: Schema): unknown {
   const bytes = encode({ argument, result, input_item: inputItem, output_item: outputItem });
   checkSize('the schema', bytes.length, MAX_SCHEMA_BYTES);
   return JSON.parse(textAt(bytes));
+}
+
+/** Reverses `checkSchema`. */
+export function readSchema({ argument, result, input_item: inputItem, output_item: outputItem }: WireSchema): Schema {
+  return Object.fromEntries(Object.entries({ argument, result, inputItem, outputItem }).filter(([, part]) => part));
 }

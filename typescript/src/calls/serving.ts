@@ -10,7 +10,7 @@ import { builtIn } from '../platform.js';
 import { Announcement, asRecord, Leases, SERVICE_OPTIONS } from '../services/lease.js';
 import { EMPTY, type Id, textAt } from '../wire/bytes.js';
 import { ACCEPTED, DESCRIBE, INQUIRY, MAX_VERSION, readCallFrame, type RequestFrame } from '../wire/calls.js';
-import { SET_WEIGHT, Status, writeHeld } from '../wire/calls.js';
+import { DEFAULT_WEIGHT, SET_WEIGHT, Status, WEIGHT, writeHeld } from '../wire/calls.js';
 import { type ControlOf, HEALTHS } from '../wire/control.js';
 import { Caller } from './caller.js';
 import { execute } from './execute.js';
@@ -21,10 +21,6 @@ import { Stopping } from './stopping.js';
 import type { Cache, Handler, Health, ServeOptions } from './types.js';
 
 const MAX_VARY = 8;
-
-/** The key of the metadata that holds a provider's weight. */
-const WEIGHT = '$weight';
-const DEFAULT_WEIGHT = 100;
 const MAX_WEIGHT = 10_000;
 
 /** The entry of `vary` that marks results as the same for all logins. */

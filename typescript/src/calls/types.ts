@@ -120,7 +120,7 @@ export interface ServeOptions extends ServiceOptions {
   /** Its share of the calls, relative to the other providers: from 0 to 10,000. Default: 100. */
   readonly weight?: number | undefined;
 
-  /** What `sinew svc get`, the console and the OpenAPI document show. */
+  /** What `describe`, `sinew svc get`, the console and the OpenAPI document show. */
   readonly schema?: Schema | undefined;
 
   /** How many calls run at once, from 1 to 1,024. Default: 64. */

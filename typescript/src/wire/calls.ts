@@ -35,6 +35,10 @@ export const SET_WEIGHT = 64;
 /** The most bytes of a provider's version. */
 export const MAX_VERSION = 128;
 
+/** The key of the metadata that holds a provider's weight. */
+export const WEIGHT = '$weight';
+export const DEFAULT_WEIGHT = 100;
+
 // The flags of a data or credit frame.
 export const CALLER = 1;
 export const END_ITEM = 2;

@@ -73,7 +73,8 @@ describe('the tarball', { concurrency: true }, () => {
 
   test('works in a Node.js project, whose types have no DOM', async () => {
     const options = { module: 'nodenext', lib: ['es2022'], types: ['node'] };
-    const directory = await project('program', ['talk.ts', 'program.ts'], ['ws', '@types/ws', '@types/node'], options);
+    const files = ['talk.ts', 'program.ts', 'declared.ts'];
+    const directory = await project('program', files, ['ws', '@types/ws', '@types/node'], options);
     await typeCheck(directory);
     assert.equal(await run(directory, process.execPath, 'program.js', node.url), '[3,"42","HELLO PROGRAM",true]');
   });
