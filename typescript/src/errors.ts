@@ -39,7 +39,7 @@ export type ErrorCode =
   | 'timed-out'
   /** The node cannot reach what the operation needs, such as a provider or the store's leader. */
   | 'unavailable'
-  /** A call or a write was sent, but not answered. */
+  /** A call or a write was sent, but not answered. For a call, see {@link ProviderLost}. */
   | 'unknown-outcome'
   /** The key or the topic does not have the revision that the condition names: see `current`. */
   | 'wrong-revision';
@@ -139,6 +139,27 @@ export class AppError extends SinewError {
   }
 }
 
+/** The provider of a call, or the way to it, was lost. The code is `'unknown-outcome'`, and `executed` is `'maybe'`. */
+export class ProviderLost extends SinewError {
+  static {
+    shareClass(this, 'ProviderLost');
+  }
+
+  override readonly name: string = 'ProviderLost';
+
+  constructor(message: string) {
+    super('unknown-outcome', message, { executed: 'maybe' });
+  }
+}
+
+/** @internal The end of the text about an argument or a result that is too large. */
+export const LARGER_DATA = '; send larger data as a stream, or store it as an object and pass its name';
+
+const ADVICE: Partial<Record<string, string>> = {
+  max_call_bytes: LARGER_DATA,
+  max_call_deadline: ' ms; a stream that lasts longer needs the option endless, in the call and in serve',
+};
+
 /** @internal */
 export function received(error: AppError, procedure: string): AppError {
   return attach(error, 'source', procedure);
@@ -186,7 +207,10 @@ export function refused(refusal: Refusal = { type: 'Closed' }): SinewError {
         const text = `too many views or watches: the limit is ${refusal.allowed}, and max_watches is no setting`;
         return new SinewError('refused', text);
       }
-      return new SinewError('refused', `the limit ${refusal.limit} is ${refusal.allowed}`);
+      return new SinewError(
+        'refused',
+        `the limit ${refusal.limit} is ${refusal.allowed}${ADVICE[refusal.limit] ?? ''}`,
+      );
     case 'Denied':
       return new SinewError('denied', `denied: ${refusal.text}`);
     case 'Unavailable':

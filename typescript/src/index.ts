@@ -17,7 +17,7 @@ export { type Client, connect } from './client.js';
 export type { Abortable, Feed, Lifetime } from './core/feed.js';
 export type { Observable } from './core/observable.js';
 export type { Status } from './core/status.js';
-export { AppError, type ErrorCode, type Executed, SinewError } from './errors.js';
+export { AppError, type ErrorCode, type Executed, ProviderLost, SinewError } from './errors.js';
 export { type Hook, wrapCalls, wrapHandlers } from './hooks.js';
 export { createClient, disconnect, renewToken, start } from './lifecycle.js';
 export type { ConnectOptions, WebSocketConstructor, WebSocketLike } from './options.js';

@@ -222,6 +222,6 @@ export function encodeEntry(value: unknown, headers?: HeadersInit, id?: string |
 }
 
 /** @internal */
-export function checkSize(what: string, size: number, limit: number): void {
-  if (size > limit) throw invalid(`${what} has ${size} bytes, and the limit is ${limit}`);
+export function checkSize(what: string, size: number, limit: number, advice = ''): void {
+  if (size > limit) throw invalid(`${what} has ${size} bytes, and the limit is ${limit}${advice}`);
 }

@@ -2,7 +2,7 @@
 
 import type { Connection } from '../core/connection.js';
 import type { Packed } from '../encode.js';
-import { AppError, messageOf, SinewError, sourceOf } from '../errors.js';
+import { AppError, LARGER_DATA, messageOf, SinewError, sourceOf } from '../errors.js';
 import { around, HandlerHooks } from '../hooks.js';
 import { encodeHeaders, pack } from '../payload.js';
 import { handling, mayBeInTrace, SERVER } from '../trace.js';
@@ -133,7 +133,8 @@ function packWithin(value: unknown, connection: Connection): Packed {
   const limit = connection.config.maxCallBytes;
   const [bytes, mark] = pack(value);
   if (bytes.length > limit) {
-    throw new AppError(TOO_LARGE, `the result has ${bytes.length} bytes, and its provider's maxCallBytes is ${limit}`);
+    const text = `the result has ${bytes.length} bytes, and its provider's maxCallBytes is ${limit}`;
+    throw new AppError(TOO_LARGE, text + LARGER_DATA);
   }
   return [bytes, mark];
 }

@@ -2,7 +2,7 @@ import { nothing, onAbort } from '../core/abort.js';
 import { now } from '../core/alarms.js';
 import type { Connection } from '../core/connection.js';
 import type { Link } from '../core/link.js';
-import { cancelled, SinewError } from '../errors.js';
+import { cancelled, LARGER_DATA, SinewError } from '../errors.js';
 import { detached, EMPTY } from '../wire/bytes.js';
 import { ACCEPTED, AGAIN, CALLER, type CallFrame, END, INITIAL_WINDOW, ITEMS_OUT } from '../wire/calls.js';
 import { MAX_CHUNK, MORE, MOVABLE, type ReplyFrame, Status } from '../wire/calls.js';
@@ -137,7 +137,7 @@ export class Outgoing extends Pipe {
 
   #tooLarge(): void {
     const text = `${this.spec.procedure}: the result is larger than maxCallBytes, ${this.#connection.config.maxCallBytes}`;
-    this.#cancel(new SinewError('invalid-argument', text, { executed: 'yes' }));
+    this.#cancel(new SinewError('invalid-argument', text + LARGER_DATA, { executed: 'yes' }));
   }
 
   #sendData(): void {

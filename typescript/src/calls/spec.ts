@@ -3,7 +3,8 @@
 import { checkChoice, checkNumber, checkText, checkTopic } from '../check.js';
 import { now } from '../core/alarms.js';
 import type { Connection } from '../core/connection.js';
-import { AppError, type ErrorCode, type Executed, invalid, received, refused, SinewError } from '../errors.js';
+import { AppError, type ErrorCode, type Executed, invalid, LARGER_DATA, ProviderLost } from '../errors.js';
+import { received, refused, SinewError } from '../errors.js';
 import { checkSize, encode, encodeHeaders, type HeadersInit, pack, toRecord } from '../payload.js';
 import { traced } from '../trace.js';
 import { EMPTY, type Id, Reader, textAt } from '../wire/bytes.js';
@@ -93,7 +94,7 @@ export function specify(
     mark,
   };
   checkSize('the key', spec.key.length, 256);
-  checkSize('the argument', spec.body.length, config.maxCallBytes);
+  checkSize('the argument', spec.body.length, config.maxCallBytes, LARGER_DATA);
   return spec;
 }
 
@@ -153,6 +154,6 @@ export function failure(procedure: string, outcome: Outcome, retryAfter = 0, ver
     case Status.refused:
       return refused(refusalOf(outcome));
     default:
-      return error('unknown-outcome', `the outcome is unknown: ${reason}`, 'maybe');
+      return new ProviderLost(`${procedure}: the outcome is unknown: ${reason}`);
   }
 }
