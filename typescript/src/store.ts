@@ -6,7 +6,7 @@
 
 export { type Bucket, bucket } from './store/bucket.js';
 export { GiveUp, type Job, type JobHandler, Retry } from './store/job.js';
-export { type LastOptions, readLast } from './store/last.js';
+export { type LastMessages, type LastOptions, readLast } from './store/last.js';
 export type { Entry, StoredMessage } from './store/message.js';
 export { type Queue, queue } from './store/queue.js';
 export type { Reader } from './store/reader.js';

@@ -8,7 +8,7 @@ import { checkSize } from '../payload.js';
 import type { Timed } from '../topics/types.js';
 import { utf8 } from '../wire/bytes.js';
 import { type Control, type ControlOf, useAllMessages } from '../wire/control.js';
-import type { Found, Instance, LookupReport, Service, Services, Settled } from './types.js';
+import type { Found, Instances, LookupReport, Service, Services, Settled } from './types.js';
 
 /** A node allows each client 64 lookups, and fewer requests to settle. */
 const MAX_OPEN = 64;
@@ -55,9 +55,9 @@ export class Discovery implements Part {
     this.#open.clear();
   }
 
-  async lookup(name: string, options: Timed): Promise<Instance[]> {
+  async lookup(name: string, options: Timed): Promise<Instances> {
     const answer = await this.#askFor(name, options);
-    const { providers, missing } = toReport(answer);
+    const { providers, missing, complete } = toReport(answer);
     if (answer.outcome.type === 'TimedOut') throw new SinewError('timed-out', `the lookup of ${name} has timed out`);
     if (answer.outcome.type === 'NoPeers') {
       throw new SinewError('unavailable', `the node does not know ${name}, and has no peers that it could ask`);
@@ -70,7 +70,10 @@ export class Discovery implements Part {
       const text = `the lookup of ${name} may be incomplete, because ${missing.length} nodes have not answered`;
       this.#connection.warn(new SinewError('unavailable', text));
     }
-    return providers;
+
+    // They are not enumerable, so that the result still equals a plain array.
+    const marks = { missing: { value: missing }, complete: { value: complete } };
+    return Object.defineProperties(providers, marks) as Instances;
   }
 
   async lookupReport(name: string, options: Timed): Promise<LookupReport> {

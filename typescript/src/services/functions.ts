@@ -4,7 +4,7 @@ import type { Abortable, Lifetime } from '../core/feed.js';
 import type { Timed } from '../topics/types.js';
 import { Discovery } from './discovery.js';
 import { Announcement, Leases, SERVICE_OPTIONS } from './lease.js';
-import type { AnnounceOptions, Found, Instance, LookupReport, Services, Settled } from './types.js';
+import type { AnnounceOptions, Found, Instances, LookupReport, Services, Settled } from './types.js';
 import { ServiceWatch, Watches } from './watch.js';
 
 /** Announces a service that is reached by another protocol, or a name for views of presence. */
@@ -14,7 +14,7 @@ export async function announce(client: Client, name: string, options: AnnounceOp
 }
 
 /** Returns the instances of a service. It fails with `'not-found'` if there are none. */
-export function lookup(client: Client, name: string, options: Timed = {}): Promise<Instance[]> {
+export function lookup(client: Client, name: string, options: Timed = {}): Promise<Instances> {
   return connectionOf(client).use(Discovery).lookup(name, options);
 }
 

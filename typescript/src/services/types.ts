@@ -37,6 +37,9 @@ export interface Instance {
   readonly metadata: Readonly<Record<string, string>>;
 }
 
+/** The instances that a lookup has found, and whether there may be further ones. */
+export type Instances = Instance[] & Pick<LookupReport, 'missing' | 'complete'>;
+
 /** The providers of a service, and the nodes that may have further ones. */
 export interface LookupReport {
   readonly providers: Instance[];

@@ -1,7 +1,7 @@
 import { checkOptions, checkPattern, checkTopic } from '../check.js';
 import { type Client, connectionOf } from '../client.js';
 import type { Abortable, Lifetime } from '../core/feed.js';
-import { cancelled } from '../errors.js';
+import { cancelled, SinewError } from '../errors.js';
 import type { RequestOf } from '../wire/streams.js';
 import { checkKind, describe, ensure, ensureWritable, isLagging } from './catalog.js';
 import { Managed } from './managed.js';
@@ -21,6 +21,17 @@ export function bucket(client: Client, name: string): Bucket {
 
 /** The last values of each key. A key has the form of a topic, such as `lamp.7`. */
 export class Bucket extends Managed {
+  #staleReads = 0;
+
+  /**
+   * How many results of this object's `get`, `keys`, `entries` and `history` may have been out of date, because the
+   * bucket is a copy that lags or no leader has answered. Compare it before and after a read whose result can carry no
+   * mark, such as a missing key. A `get` with `stale` does not find that out.
+   */
+  get staleReads(): number {
+    return this.#staleReads;
+  }
+
   /** Returns the key's value after all acknowledged writes. With `stale`, any one replica may answer. */
   async get(key: string, { stale = false, signal }: LookOptions = {}): Promise<Entry | undefined> {
     const topic = keyTopic(this.name, key);
@@ -31,7 +42,8 @@ export class Bucket extends Managed {
     const [slot] = slotsOf(page);
 
     // In the answer to a get, this field says whether the bucket is a copy.
-    return slot && new Entry(slot, !stale && page.ackWaitMs > 0 && (await isLagging(this.session, this.name, signal)));
+    const isStale = !stale && page.ackWaitMs > 0 && (await this.#checkCopy(signal));
+    return slot && new Entry(slot, isStale);
   }
 
   /** Sets the key's value, and returns its new revision. */
@@ -53,7 +65,9 @@ export class Bucket extends Managed {
   /** Returns the keys that match and have a value, sorted. Unlike `entries`, it reads no values. */
   async keys(pattern = '>', options: Abortable = {}): Promise<string[]> {
     checkOptions(options, ['signal']);
-    return (await this.#listKeys(checkPattern(pattern), options.signal)).sort();
+    const keys = await this.#listKeys(checkPattern(pattern), options.signal);
+    await this.#checkCopy(options.signal);
+    return keys.sort();
   }
 
   /** Returns the stored revisions of a key, oldest first. The bucket's `keepLast` limits their number. */
@@ -83,6 +97,16 @@ export class Bucket extends Managed {
 
   readonly #ensure = (signal: AbortSignal | undefined): Promise<void> =>
     ensure(this.session, 'bucket', this.name, signal);
+
+  /** Returns whether the bucket is a copy that lags, and counts the read if so. */
+  async #checkCopy(signal: AbortSignal | undefined): Promise<boolean> {
+    if (!(await isLagging(this.session, this.name, signal))) return false;
+
+    this.#staleReads++;
+    const text = `a copy does not follow its origin, so ${this.name} may be out of date`;
+    this.session.connection.warn(new SinewError('unavailable', text));
+    return true;
+  }
 
   async #store(draft: Draft, signal: AbortSignal | undefined): Promise<number> {
     const { connection } = this.session;
@@ -130,8 +154,11 @@ export class Bucket extends Managed {
 
   async #collect(pattern: string, currentOnly: boolean, { stale, signal }: LookOptions): Promise<Entry[]> {
     const entries: Entry[] = [];
-    for await (const entry of this.#read(pattern, currentOnly, { follow: false, stale, signal })) entries.push(entry);
+    const reader = this.#read(pattern, currentOnly, { follow: false, stale, signal });
+    for await (const entry of reader) entries.push(entry);
     if (signal?.aborted) throw cancelled(signal);
+
+    if (reader.isStale) this.#staleReads++;
     return entries;
   }
 }

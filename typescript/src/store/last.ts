@@ -1,7 +1,7 @@
 import { checkNumber, checkOptions, checkPattern } from '../check.js';
 import { type Client, connectionOf } from '../client.js';
 import type { Abortable } from '../core/feed.js';
-import { describe, incarnationOf } from './catalog.js';
+import { describe, incarnationOf, isLagging } from './catalog.js';
 import { type Slot, slotsOf, StoredMessage } from './message.js';
 import { Session } from './session.js';
 
@@ -13,6 +13,12 @@ export interface LastOptions extends Abortable {
   /** Returns only messages with a lower `seq`. Pass that of the oldest message so far, to page backwards. */
   readonly before?: number | undefined;
 }
+
+/** The result of {@link readLast}. */
+export type LastMessages = StoredMessage[] & {
+  /** Whether there may be later messages, because the stream is a copy that lags or no leader has confirmed its end. */
+  readonly isStale: boolean;
+};
 
 /**
  * Returns the last `count` stored messages that match a pattern, oldest first. There are fewer only if the stream has
@@ -29,7 +35,7 @@ export async function readLast(
   pattern: string,
   count: number,
   options: LastOptions = {},
-): Promise<StoredMessage[]> {
+): Promise<LastMessages> {
   const session = connectionOf(client).use(Session);
   checkOptions(options, ['before', 'signal']);
   const { signal } = options;
@@ -37,7 +43,10 @@ export async function readLast(
   const before = checkNumber('before', options.before ?? Infinity, 0, Infinity);
 
   const info = await describe(session, { pattern: checkPattern(pattern) }, session.within(signal));
-  const incarnation = await incarnationOf(session, info, signal);
+  const [incarnation, isStale] = await Promise.all([
+    incarnationOf(session, info, signal),
+    info.isStale || isLagging(session, info.config.name, signal),
+  ]);
 
   const scope = { stream: info.config.name, streamId: info.id, topics: [pattern], filtered: true };
   const pages: Slot[][] = [];
@@ -53,5 +62,8 @@ export async function readLast(
     left -= slots.length;
     through = page.next;
   }
-  return pages.flat().map((slot) => new StoredMessage(slot, incarnation));
+
+  // It is not enumerable, so that the result still equals a plain array.
+  const messages = pages.flat().map((slot) => new StoredMessage(slot, incarnation));
+  return Object.defineProperty(messages, 'isStale', { value: isStale }) as LastMessages;
 }
