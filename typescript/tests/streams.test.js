@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { inspect } from 'node:util';
-import { bucket, outcome, publishDurable, read, stream } from 'sinew/store';
+import { bucket, outcome, publishDurable, queue, read, stream, transaction } from 'sinew/store';
 import { all, Node, open, random, range, relay, take, texts, until } from './nodes.js';
 
 const node = await new Node().start();
@@ -308,4 +308,20 @@ test('a snapshot reads like any map, and cannot be changed', async (t) => {
 
   assert.ok(snapshot instanceof Map);
   for (const method of ['set', 'delete', 'clear']) assert.throws(() => snapshot[method]('ann'), TypeError);
+});
+
+test('a write with an unknown option is refused, because that may be a condition', async (t) => {
+  const client = await created(t, 'strict');
+  const [keys, jobs] = [bucket(client, 'strict-keys'), queue(client, 'strict-jobs')];
+
+  for (const write of [
+    () => publishDurable(client, 'strict.a', 1, { ifRevision: 7 }),
+    () => keys.put('key', 1, { if_revision: 7 }),
+    () => keys.delete('key', { ifLast: 7 }),
+    () => jobs.push(1, { ttl: 1000 }),
+    async () => transaction(client).delete(keys, 'key', { ttl: 1000 }),
+  ]) {
+    await assert.rejects(write, { code: 'invalid-argument', message: /an option is one of/ });
+  }
+  assert.equal(await keys.put('key', 1, { signal: new AbortController().signal }), 1);
 });

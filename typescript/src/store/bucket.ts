@@ -47,13 +47,13 @@ export class Bucket extends Managed {
   }
 
   /** Sets the key's value, and returns its new revision. */
-  async put(key: string, value: unknown, options: PutOptions & Abortable = {}): Promise<number> {
-    return this.#store(keyDraft(this.name, key, value, options), options.signal);
+  async put(key: string, value: unknown, { signal, ...options }: PutOptions & Abortable = {}): Promise<number> {
+    return this.#store(keyDraft(this.name, key, value, options), signal);
   }
 
   /** Deletes the key, and returns the revision of that. */
-  async delete(key: string, { ifRevision, signal }: Omit<PutOptions, 'ttl'> & Abortable = {}): Promise<number> {
-    return this.#store(keyDraft(this.name, key, undefined, { ifRevision }, true), signal);
+  async delete(key: string, { signal, ...options }: Omit<PutOptions, 'ttl'> & Abortable = {}): Promise<number> {
+    return this.#store(keyDraft(this.name, key, undefined, options, true), signal);
   }
 
   /** Returns the current values of the keys that match, sorted by key. With `stale`, it needs no leader. */

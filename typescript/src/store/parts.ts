@@ -1,6 +1,6 @@
 // Encodes messages, keys and jobs for storing, and turns the store's answers into results.
 
-import { checkNumber, checkTopic } from '../check.js';
+import { checkNumber, checkOptions, checkTopic } from '../check.js';
 import { attach, attached } from '../copies.js';
 import { onAbort } from '../core/abort.js';
 import type { Welcome } from '../core/dial.js';
@@ -92,6 +92,7 @@ function conditionsOf(topic: string, options: DurableOptions): Part['put'] {
 }
 
 export function messageDraft(topic: string, payload: unknown, options: DurableOptions): Draft {
+  checkOptions(options, ['headers', 'id', 'ttl', 'ifLast', 'ifStreamLast']);
   const entry = encodeEntry(payload, traced(options.headers), options.id);
   return draft(topic, entry, options.ttl, {}, conditionsOf(topic, options));
 }
@@ -102,6 +103,7 @@ export function keyTopic(bucket: string, key: string): string {
 }
 
 export function keyDraft(bucket: string, key: string, value: unknown, options: PutOptions, isDelete = false): Draft {
+  checkOptions(options, isDelete ? ['ifRevision'] : ['ifRevision', 'ttl']);
   const ifRevision = checkSeq('ifRevision', options.ifRevision);
   return draft(keyTopic(bucket, key), encodeEntry(value), options.ttl, {
     ifRevision,
@@ -109,7 +111,9 @@ export function keyDraft(bucket: string, key: string, value: unknown, options: P
   });
 }
 
-export function jobDraft(queue: string, payload: unknown, { key, delay, id, headers }: PushOptions): Draft {
+export function jobDraft(queue: string, payload: unknown, options: PushOptions): Draft {
+  checkOptions(options, ['key', 'delay', 'id', 'headers']);
+  const { key, delay, id, headers } = options;
   const topic = `$queue.${queue}.5${key === undefined ? '' : `.${key}`}`;
   const entry = encodeEntry(payload, traced(headers), id);
   return draft(topic, entry, undefined, { delayMs: checkSeq('delay', delay) ?? 0 }, conditionsOf(topic, { headers }));

@@ -17,14 +17,14 @@ export function queue(client: Client, name: string): Queue {
 /** Jobs, each of which is kept until a worker has finished it. */
 export class Queue extends Managed {
   /** Adds a job, and waits until it is on disk. Jobs are stored in the order of these calls. */
-  async push(payload: unknown, options: PushOptions & Abortable = {}): Promise<Stored> {
+  async push(payload: unknown, { signal, ...options }: PushOptions & Abortable = {}): Promise<Stored> {
     const draft = jobDraft(this.name, payload, options);
     const { connection } = this.session;
     const { user } = connection;
-    await ensureWritable(this.session, 'queue', this.name, options.signal);
+    await ensureWritable(this.session, 'queue', this.name, signal);
 
     connection.checkUser(user);
-    return store(this.session, draft, options.signal, (stored) => stored);
+    return store(this.session, draft, signal, (stored) => stored);
   }
 
   /**

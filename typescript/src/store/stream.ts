@@ -34,10 +34,10 @@ export async function publishDurable(
   client: Client,
   topic: string,
   payload?: unknown,
-  options: DurableOptions & Abortable = {},
+  { signal, ...options }: DurableOptions & Abortable = {},
 ): Promise<Stored> {
   const session = connectionOf(client).use(Session);
-  return store(session, messageDraft(topic, payload, options), options.signal, (stored) => stored);
+  return store(session, messageDraft(topic, payload, options), signal, (stored) => stored);
 }
 
 /**

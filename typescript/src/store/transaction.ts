@@ -59,8 +59,8 @@ export class Transaction extends Opaque {
   }
 
   /** Deletes a key. */
-  delete(bucket: Bucket | string, key: string, { ifRevision }: Omit<PutOptions, 'ttl'> = {}): this {
-    return this.#add(this.#parts, keyDraft(this.#need('bucket', bucket), key, undefined, { ifRevision }, true));
+  delete(bucket: Bucket | string, key: string, options: Omit<PutOptions, 'ttl'> = {}): this {
+    return this.#add(this.#parts, keyDraft(this.#need('bucket', bucket), key, undefined, options, true));
   }
 
   /** Adds a job to a queue. */
