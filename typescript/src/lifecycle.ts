@@ -49,7 +49,8 @@ export function start(client: Client): void {
 
 /**
  * Ends the connection at once, as at a logout, until the next {@link start}. Writes and calls that are still queued
- * fail with `'denied'`, and so do new ones until then. Subscriptions, services and readers go on after the start.
+ * fail with `'denied'`, and so do new ones until then. Subscriptions, services and readers go on after the start,
+ * but yield nothing more that only the former user may read.
  * All views are emptied at once, and load again after the start. If another user logs in then, announcements end.
  */
 export function disconnect(client: Client): void {

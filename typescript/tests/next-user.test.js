@@ -3,7 +3,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { announce, disconnect, presence, renewToken, retained, serve, start } from 'sinew';
-import { open, relay, sinew, take, until } from './nodes.js';
+import { publishDurable, read, stream } from 'sinew/store';
+import { all, open, relay, sinew, take, texts, until } from './nodes.js';
 import { node, password, token } from './secured.js';
 
 test('a logout empties the views, and only another login ends the announcements', async (t) => {
@@ -91,4 +92,34 @@ test('a renewal that needs a new connection shows no leave', async (t) => {
   await me.update({ state: 'renewed' });
   await until(() => [...room.get().values()][0]?.metadata.state === 'renewed');
   assert.deepEqual([...sizes], [1]);
+});
+
+test('the next user gets no unread message that only the former user may read', async (t) => {
+  const admin = open(t, node, { user: 'backend', password });
+  await stream(admin, 'files').create();
+  const grant = async (name, ...rights) =>
+    JSON.parse(await sinew('grant', name, '--secret', '--subscribe=files.>', ...rights, '--yes', '--json')).token;
+  const owner = await grant('owner', '--read=files.>');
+  const guest = await grant('guest', '--read=files.>', '--deny=read=files.secret');
+  const stranger = await grant('stranger', '--no-read');
+
+  let current = owner;
+  const page = open(t, node, { token: () => current });
+  const logIn = (next) => (disconnect(page), (current = next), start(page));
+  const live = page.subscribe('files.>');
+  await live.ready();
+  for (const name of ['one', 'secret', 'two', 'secret']) await publishDurable(admin, `files.${name}`, name);
+
+  const [followed, refused, finite] = [true, true, false].map((follow) => read(page, 'files.>', { follow }));
+  for (const feed of [live, followed, refused, finite]) assert.deepEqual(texts(await take(feed, 1)), ['one']);
+
+  logIn(guest);
+  await live.ready();
+  await publishDurable(admin, 'files.three', 'three');
+  assert.deepEqual(texts(await take(live.events(), 2)), ['resumed', 'three']);
+  assert.deepEqual([texts(await take(followed, 2)), followed.missed], [['two', 'three'], 0]);
+  await assert.rejects(all(finite), { code: 'denied' });
+
+  logIn(stranger);
+  await assert.rejects(refused.next(), { code: 'denied' });
 });

@@ -37,6 +37,10 @@ export class Queue<T> {
     return item;
   }
 
+  toArray(): T[] {
+    return this.#items.slice(this.#head) as T[];
+  }
+
   clear(): void {
     this.#items.length = 0;
     this.#head = 0;

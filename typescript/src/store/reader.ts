@@ -47,6 +47,7 @@ export interface Source {
 }
 
 type Fetch = RequestOf<'Fetch'>;
+type Origin = { readonly fetch: Fetch; readonly user: object | undefined };
 type Make<T> = (slot: Slot, incarnation: string, isStale: boolean) => T;
 type Start = NonNullable<ReadOptions['from']>;
 
@@ -73,6 +74,10 @@ export class Reader<T extends { readonly type: 'message' }> extends Feed<T> {
   #missed = 0;
   #firstCheck: Promise<void> | undefined;
   #onEmpty = nothing;
+
+  /** The request for the queued page, and the user whose permissions the node has checked for it. */
+  #origin: Origin | undefined;
+  #isRereading = false;
 
   /** @internal */
   constructor(session: Session, source: Source, options: ReadOptions, make: Make<T>) {
@@ -167,9 +172,66 @@ export class Reader<T extends { readonly type: 'message' }> extends Feed<T> {
       return { type: this.isStale ? 'stale' : 'resumed' };
     }
 
+    const { first } = this.#queue;
+    if (first && 'run' in first && !this.#mayYield()) return undefined;
+
     const item = this.#queue.shift();
     if (this.isDrained) this.#onEmpty();
     return item && 'run' in item ? this.#make(item, this.#incarnation, this.isStale) : item;
+  }
+
+  /** Whether the queued messages were read for the current user. If not, it has the node check them again. */
+  #mayYield(): boolean {
+    const { user } = this.#session.connection;
+    if (!this.#origin || (user && user === this.#origin.user)) return true;
+
+    if (!this.isOpen) {
+      this.#queue.clear();
+      if (!this.#failure) throw new SinewError('denied', 'the user has logged out');
+    } else if (!this.#isRereading) {
+      this.#isRereading = true;
+      this.#reread(this.#origin.fetch).then(
+        () => {
+          this.#isRereading = false;
+          this.wake();
+        },
+        (error: unknown) => {
+          if (this.isOpen) this.#failure = error as Error;
+          this.end(this.#failure);
+        },
+      );
+    }
+    return false;
+  }
+
+  /** Keeps only the queued messages that the node gives to the current user. */
+  async #reread(fetch: Fetch): Promise<void> {
+    const { connection } = this.#session;
+    await connection.changed.wait(() => connection.link, this.#patience());
+
+    const { user } = connection;
+    const queued = this.#queue.toArray();
+    const allowed = new Set<number>();
+    let missed = 0;
+
+    for await (const [page] of this.#select(
+      fetch,
+      queued.flatMap((item) => ('run' in item ? item.seq : [])),
+    )) {
+      for (const { seq } of slotsOf(page)) allowed.add(seq);
+      missed += page.missed;
+    }
+
+    this.#origin = { fetch, user };
+    this.#queue.clear();
+    this.#noteMissed(missed);
+    for (const item of queued) if (!('run' in item) || allowed.has(item.seq)) this.#queue.push(item);
+    if (this.isDrained) this.#onEmpty();
+  }
+
+  #noteMissed(missed: number): void {
+    this.#missed += missed;
+    if (missed > 0) this.#queue.push({ type: 'lagged', missed });
   }
 
   /** A reader that follows its stream waits through any outage. */
@@ -187,6 +249,7 @@ export class Reader<T extends { readonly type: 'message' }> extends Feed<T> {
     if (from === 'last') await this.#readLastOfEach(fetch);
 
     for (let isLive = false; this.#follows || !isLive;) {
+      const origin = { fetch, user: session.connection.user };
       const page = await session.ask('Page', fetch, this.#patience());
       if (hasResumed && page.ackWaitMs >= DISCARDED) {
         throw new SinewError('conflict', `${this.#name} was restored to a state before this position: read it again`);
@@ -195,7 +258,7 @@ export class Reader<T extends { readonly type: 'message' }> extends Feed<T> {
       // The replica that answers may be behind the one that has named the last number.
       const isBehind = page.next <= fetch.liveAfter;
       const isLast: boolean = !isLive && page.atEnd && !isBehind;
-      await this.#add(page, page.missed + (hasResumed ? page.ackWaitMs : 0), isLast, fetch);
+      await this.#add(page, page.missed + (hasResumed ? page.ackWaitMs : 0), isLast, origin);
 
       isLive ||= isLast;
       fetch = { ...fetch, from: page.next, wait: isBehind || isLive };
@@ -203,18 +266,14 @@ export class Reader<T extends { readonly type: 'message' }> extends Feed<T> {
   }
 
   /** Queues a page once the loop has taken the previous one. */
-  async #add(
-    page: ResponseOf<'Page'>,
-    missed: number,
-    isLast: boolean,
-    { currentOnly, liveAfter }: Fetch,
-  ): Promise<void> {
+  async #add(page: ResponseOf<'Page'>, missed: number, isLast: boolean, origin: Origin): Promise<void> {
     if (!this.#hasBegun) await this.#firstCheck;
     if (!this.isDrained && this.isOpen) await new Promise<void>((resolve) => (this.#onEmpty = resolve));
     if (!this.isOpen) return;
 
-    this.#missed += missed;
-    if (missed > 0) this.#queue.push({ type: 'lagged', missed });
+    const { currentOnly, liveAfter } = origin.fetch;
+    this.#origin = origin;
+    this.#noteMissed(missed);
     for (const slot of slotsOf(page)) {
       // Nobody misses a key that was deleted before the watch began.
       if (!(currentOnly && slot.run.label.deleted && slot.seq <= liveAfter)) this.#queue.push(slot);
@@ -280,12 +339,19 @@ export class Reader<T extends { readonly type: 'message' }> extends Feed<T> {
   async #readLastOfEach(fetch: Fetch): Promise<void> {
     const { lastSeqs } = await listTopics(this.#session, fetch, fetch.liveAfter, () => this.#patience());
 
-    for (const left = [...lastSeqs.values()].sort((a, b) => a - b); left.length > 0;) {
+    const seqs = [...lastSeqs.values()].sort((a, b) => a - b);
+    for await (const [page, origin] of this.#select(fetch, seqs)) await this.#add(page, page.missed, false, origin);
+  }
+
+  /** Yields the pages with these messages, whose numbers ascend. */
+  async *#select(fetch: Fetch, seqs: readonly number[]): AsyncGenerator<[ResponseOf<'Page'>, Origin]> {
+    for (const left = [...seqs]; left.length > 0;) {
       const numbers = left.slice(0, SELECT_NUMBERS);
+      const origin = { fetch, user: this.#session.connection.user };
       const head = { ...fetch, type: 'Select', which: { type: 'Numbers', numbers } } as const;
       const page = await this.#session.ask('Page', head, this.#patience());
       left.splice(0, page.atEnd ? numbers.length : numbers.filter((seq) => seq < page.next).length);
-      await this.#add(page, page.missed, false, fetch);
+      yield [page, origin];
     }
   }
 

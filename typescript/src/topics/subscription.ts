@@ -54,6 +54,9 @@ export class Subscription extends Feed<Message> {
   #returnedAt = 0;
   #failure: SinewError | undefined;
 
+  /** The user for whom the queued messages were delivered. */
+  #user: object | undefined;
+
   /** The link on which it was requested, and the last one on which it was confirmed. */
   #link: Link | undefined;
   #confirmedOn: Link | undefined;
@@ -134,6 +137,7 @@ export class Subscription extends Feed<Message> {
     }
     this.#link = link;
     this.#unreturned = 0;
+    this.#followUser();
     this.#trim();
 
     const position = this.#node === undefined ? undefined : this.#position;
@@ -201,6 +205,8 @@ export class Subscription extends Feed<Message> {
   }
 
   #takeEvent(): Message | Lagged | Resumed | undefined {
+    this.#followUser();
+
     const unread = this.#queue.first;
     if (unread?.type !== 'run') {
       if (!unread && this.#unreturned >= IDLE_CREDIT_BYTES) this.#returnCredit();
@@ -223,6 +229,16 @@ export class Subscription extends Feed<Message> {
     const message = new Message(unread.run, unread.at, unread.taken);
     this.#advance(unread, 1, entryEnd(unread.run.bytes, unread.at));
     return message;
+  }
+
+  /** Drops what was delivered for a former user. The next confirmation notes the gap. */
+  #followUser(): void {
+    const { user } = this.#connection;
+    if (user === this.#user) return;
+
+    this.#user = user;
+    this.#queue.clear();
+    this.#queuedBytes = 0;
   }
 
   /** Takes the first run's messages up to the offset `end`. */
