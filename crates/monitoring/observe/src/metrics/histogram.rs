@@ -5,12 +5,14 @@ use std::time::Duration;
 
 use prometheus_client::encoding::{EncodeMetric, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::{MetricType, TypedMetric};
+use sinew_wire::live::{DELIVER_BOUNDS_US, DELIVER_BUCKETS};
 
-/// Upper bounds of the buckets in nanoseconds, from 50 us to 10 s. A last, unbounded bucket follows.
-const BOUNDS: [u64; 16] = {
-    let (mut bounds, mut bucket) = (sinew_wire::live::DELIVER_BOUNDS_US, 0);
+/// Upper bounds of the buckets in nanoseconds, from 50 us to 5,000 s in steps of 1, 2 and 5. A last, unbounded bucket
+/// follows. A percentile is only as exact as its bucket, and a call to a model or for a report can take many minutes.
+const BOUNDS: [u64; 25] = {
+    let (mut bounds, mut bucket) = ([0; 25], 0);
     while bucket < bounds.len() {
-        bounds[bucket] *= 1_000;
+        bounds[bucket] = [50_000, 100_000, 200_000][bucket % 3] * 10_u64.pow(bucket as u32 / 3);
         bucket += 1;
     }
     bounds
@@ -38,10 +40,14 @@ impl Histogram {
         self.0.sum_ns.fetch_add(ns.saturating_mul(n), Ordering::Relaxed);
     }
 
-    /// Events recorded so far in each bucket, the slowest in the last one. The bounds are
-    /// [`DELIVER_BOUNDS_US`](sinew_wire::live::DELIVER_BOUNDS_US).
-    pub fn buckets(&self) -> [u64; BOUNDS.len() + 1] {
-        std::array::from_fn(|bucket| self.0.buckets[bucket].load(Ordering::Relaxed))
+    /// Events recorded so far in each bucket of the live view, the slowest in the last one. The bounds are
+    /// [`DELIVER_BOUNDS_US`].
+    pub fn buckets(&self) -> [u64; DELIVER_BUCKETS] {
+        let mut counts = [0; DELIVER_BUCKETS];
+        for (bound, count) in BOUNDS.into_iter().chain([u64::MAX]).zip(&self.0.buckets) {
+            counts[DELIVER_BOUNDS_US.partition_point(|us| us * 1_000 < bound)] += count.load(Ordering::Relaxed);
+        }
+        counts
     }
 
     /// Events recorded so far.
@@ -75,7 +81,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_live_view_knows_the_buckets() {
-        assert_eq!(BOUNDS, sinew_wire::live::DELIVER_BOUNDS_US.map(|us| us * 1_000));
+    fn the_live_view_gets_its_own_buckets() {
+        let histogram = Histogram::default();
+        for us in DELIVER_BOUNDS_US {
+            histogram.observe(Duration::from_micros(us), 1);
+            histogram.observe(Duration::from_micros(us + 1), 10);
+        }
+
+        let mut expected = [11; DELIVER_BUCKETS];
+        (expected[0], expected[DELIVER_BUCKETS - 1]) = (1, 10);
+        assert_eq!(histogram.buckets(), expected);
+    }
+
+    #[test]
+    fn no_bucket_up_to_an_hour_spans_more_than_a_factor_of_two_and_a_half() {
+        assert!(BOUNDS.windows(2).all(|pair| pair[0] < pair[1] && 2 * pair[1] <= 5 * pair[0]));
+        assert!(Duration::from_nanos(BOUNDS[BOUNDS.len() - 1]).as_secs() > 3_600);
     }
 }
