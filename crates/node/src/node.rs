@@ -121,7 +121,12 @@ impl Node {
             None if AdminSocket::is_wanted(&config) => (None, Some((registry, snapshots::views(&handles, routes)))),
             None => (None, None),
         };
-        tokio::join!(access.catch_up(), handles.streams.open(health));
+        let catching_up = async {
+            // A node that waits for a member to send or confirm its access list is not ready, but nothing is wrong with it.
+            access.catch_up().await;
+            monitor.start_logging();
+        };
+        tokio::join!(catching_up, handles.streams.open(health));
         leaves.declared().await;
         serving.pass();
 

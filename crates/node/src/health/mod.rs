@@ -41,7 +41,10 @@ const MAX_SILENCE: Duration = Duration::from_secs(5);
 
 /// Handle of the health check tasks. Dropping it aborts them.
 #[derive(Debug)]
-pub(crate) struct HealthMonitor(JoinSet<()>);
+pub(crate) struct HealthMonitor {
+    tasks: JoinSet<()>,
+    is_logging: Arc<AtomicBool>,
+}
 
 impl HealthMonitor {
     /// Starts checking the queues registered so far, the clock, the peers and the data directory. Every check has run
@@ -64,17 +67,23 @@ impl HealthMonitor {
             peers: others.map(|others| PeerCheck::new(health, others.clone())),
             links: others.map(|others| LinkCheck::new(health, others.mesh.clone(), metrics.clone())),
             health: health.clone(),
+            is_logging: Arc::default(),
             draining,
         };
         checks.evaluate();
-        let mut monitor = Self(JoinSet::new());
-        monitor.0.spawn(checks.run());
+        let mut monitor = Self { tasks: JoinSet::new(), is_logging: Arc::clone(&checks.is_logging) };
+        monitor.tasks.spawn(checks.run());
         if let Some(dir) = data_dir {
             let (first, probed) = oneshot::channel();
-            monitor.0.spawn(disk::watch(dir, health.clone(), first));
+            monitor.tasks.spawn(disk::watch(dir, health.clone(), first));
             let _ = probed.await;
         }
         monitor
+    }
+
+    /// Logs the checks that fail now, and each change from now on.
+    pub(crate) fn start_logging(&self) {
+        self.is_logging.store(true, Ordering::Relaxed);
     }
 }
 
@@ -87,6 +96,7 @@ struct PeriodicChecks {
     peers: Option<PeerCheck>,
     links: Option<LinkCheck>,
     health: Health,
+    is_logging: Arc<AtomicBool>,
     draining: Arc<AtomicBool>,
 }
 
@@ -96,8 +106,8 @@ impl PeriodicChecks {
         loop {
             ticks.tick().await;
             self.evaluate();
-            // Checks are expected to fail during a drain, so don't log them.
-            if !self.draining.load(Ordering::Relaxed) {
+            // Checks are expected to fail during the start and a drain, so don't log them.
+            if self.is_logging.load(Ordering::Relaxed) && !self.draining.load(Ordering::Relaxed) {
                 // These checks fail briefly at every cluster start, and log a lasting failure themselves.
                 let log_themselves = [alone::CHECK, sinew_replica::ROLLOUT_CHECK];
                 self.health
