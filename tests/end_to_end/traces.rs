@@ -80,6 +80,7 @@ async fn take(
         let resource = of_node.resource.context("a resource")?;
         let service = text(&resource.attributes, "service.name");
         let node = text(&resource.attributes, "service.instance.id");
+        ensure!(text(&resource.attributes, "deployment.environment.name") == "test", "{resource:?}");
         for span in of_node.scope_spans.into_iter().flat_map(|scope| scope.spans) {
             let procedure = text(&span.attributes, "rpc.method");
             let expected = procedure.rsplit_once('.').map_or(&*procedure, |(front, _)| front);

@@ -67,6 +67,7 @@ impl Launch {
         command.env("SINEW_UNIX_LINKS", "false");
         // A collector of traces wants to be told; without one it changes nothing.
         command.env("OTEL_EXPORTER_OTLP_HEADERS", format!("api-key={COLLECTOR_KEY}"));
+        command.env("OTEL_RESOURCE_ATTRIBUTES", "deployment.environment.name=test,service.name=not-the-node");
         if std::env::var_os("SINEW_LOG_LEVEL").is_none() {
             command.env("SINEW_LOG_LEVEL", "warn");
         }

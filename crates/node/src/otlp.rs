@@ -1,7 +1,7 @@
 //! Exports spans to a collector with OTLP over HTTP, encoded as protobuf.
 //!
 //! <https://opentelemetry.io/docs/specs/otlp/#otlphttp>. The standard `OTEL_EXPORTER_OTLP_HEADERS` sets request
-//! headers.
+//! headers, and `OTEL_RESOURCE_ATTRIBUTES` adds attributes to the resource.
 
 mod collector;
 
@@ -15,6 +15,7 @@ use opentelemetry::trace::{SpanContext, SpanKind as Kind, Status, TraceFlags, Tr
 use opentelemetry::{InstrumentationScope, KeyValue, SpanId, TraceId};
 use opentelemetry_otlp::{ExporterBuildError, RetryPolicy, SpanExporter, WithExportConfig, WithHttpConfig};
 use opentelemetry_sdk::Resource;
+use opentelemetry_sdk::resource::{EnvResourceDetector, ResourceDetector};
 use opentelemetry_sdk::trace::{SpanData, SpanEvents, SpanExporter as _, SpanLinks};
 use sinew_observe::{Beats, Counter, Gauge, Pulse, Queues, Readings, Span, SpanKind, Spans};
 use tokio::sync::watch;
@@ -224,19 +225,22 @@ fn service(span: &Span) -> &str {
     }
 }
 
+/// Of two attributes with one key, the later counts.
 fn node_attributes(handles: &Handles) -> Vec<KeyValue> {
-    vec![
+    let given = EnvResourceDetector::new().detect();
+    let own = [
         KeyValue::new("service.instance.id", handles.node.to_string()),
         KeyValue::new("sinew.node.name", handles.name.clone()),
         KeyValue::new("sinew.realm", handles.realm_name.clone()),
         KeyValue::new("sinew.region", handles.region.clone()),
-    ]
+    ];
+    given.iter().map(|(key, value)| KeyValue::new(key.clone(), value.clone())).chain(own).collect()
 }
 
 fn resource(service: &str, node: &[KeyValue]) -> Resource {
     let version = (service == OWN_SERVICE).then(|| KeyValue::new("service.version", env!("CARGO_PKG_VERSION")));
     let attributes = node.iter().cloned().chain(version);
-    Resource::builder_empty().with_service_name(service.to_owned()).with_attributes(attributes).build()
+    Resource::builder_empty().with_attributes(attributes).with_service_name(service.to_owned()).build()
 }
 
 /// Converts a span, following OpenTelemetry's attribute conventions for messaging and RPC.
