@@ -19,6 +19,7 @@ mod runtime;
 mod stdout;
 mod supervisor;
 mod template;
+mod trace;
 
 use std::ffi::OsString;
 

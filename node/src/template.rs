@@ -7,6 +7,7 @@ use bytes::Bytes;
 use rand::distr::{Alphanumeric, SampleString};
 
 use crate::exit::{Code, failure};
+use crate::trace;
 
 /// Most random characters in one text: a node's default limit for a message.
 const MAX_RANDOM: u64 = 1 << 20;
@@ -115,7 +116,10 @@ impl Template {
 
     /// Makes a template of each header's value.
     pub(crate) fn headers(headers: &[(String, String)], expand: bool) -> anyhow::Result<Vec<(String, Self)>> {
-        headers.iter().map(|(key, value)| Ok((key.clone(), Self::new(value.clone(), expand)?))).collect()
+        let given = headers.iter().map(|(key, value)| Ok((key.clone(), Self::new(value.clone(), expand)?)));
+        let inherited =
+            trace::inherited(headers).into_iter().map(|(key, value)| Ok((key, Self::Literal(value.into()))));
+        given.chain(inherited).collect()
     }
 
     /// The bytes for the message with this index, counted from 0.

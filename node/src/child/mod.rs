@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process_group, test_kill_process_group};
 use sinew_client::Request;
+use sinew_wire::Headers;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::{ChildStdin, ChildStdout, Command};
 use tokio::sync::oneshot;
@@ -21,7 +22,7 @@ use tokio::time::sleep;
 use tracing::warn;
 
 use self::watchdog::{Watchdog, Watched};
-use crate::{cli, memory};
+use crate::{cli, memory, trace};
 
 /// Largest result in bytes: the SDK's default limit.
 pub(crate) const MAX_RESULT: u64 = 64 << 20;
@@ -39,14 +40,17 @@ pub(crate) fn shell(line: &str) -> Command {
 pub(crate) fn for_procedure(line: &str, name: &str) -> Command {
     static OWN: LazyLock<Vec<OsString>> = LazyLock::new(|| cli::variables_of(&["serve"]));
     let mut command = shell_without(line, &OWN);
-    command.env("SINEW_CALL_NAME", name).env_remove("TRACEPARENT");
+    command.env("SINEW_CALL_NAME", name);
+    trace::pass_to(&mut command, Headers::default());
     command
 }
 
 /// A shell command for a job of a queue.
-pub(crate) fn for_job(line: &str) -> Command {
+pub(crate) fn for_job(line: &str, headers: Headers<'_>) -> Command {
     static OWN: LazyLock<Vec<OsString>> = LazyLock::new(|| cli::variables_of(&["queue", "work"]));
-    shell_without(line, &OWN)
+    let mut command = shell_without(line, &OWN);
+    trace::pass_to(&mut command, headers);
+    command
 }
 
 /// The variables of this command's flags mean something else to the commands of a script. For example, the lease in
@@ -66,9 +70,7 @@ pub(crate) fn for_call(line: &str, name: &str, request: &Request) -> Command {
         .env("SINEW_CALL_CALLER", request.caller.to_string())
         .env("SINEW_CALL_LOGIN", request.login.as_deref().unwrap_or_default());
 
-    if let Some(context) = request.traceparent().filter(|context| context.bytes().all(|byte| byte.is_ascii_graphic())) {
-        command.env("TRACEPARENT", context);
-    }
+    trace::pass_to(&mut command, request.headers());
     command
 }
 

@@ -29,6 +29,7 @@ mod shared_payload;
 mod shares;
 mod start;
 mod stranded;
+mod trace_context;
 
 pub use certificate::CertificateField;
 pub use http::Console;

@@ -14,6 +14,7 @@ use crate::commands::table::Listing;
 use crate::commands::{lines, payload};
 use crate::exit::{Code, failure};
 use crate::output::Output;
+use crate::trace;
 
 pub(crate) async fn run(command: QueueCommand, common: Common, output: Output) -> Result<Code> {
     with_client(&common, "sinew queue", async |client| match command {
@@ -46,8 +47,12 @@ async fn push(client: &Client, flags: &Push, output: Output) -> Result<()> {
     };
     let queue = &client.queue(&flags.queue).await?;
     let jobs = jobs.try_filter(|job: &bytes::Bytes| future::ready(!(flags.lines && job.is_empty())));
+    let headers = &trace::inherited(&[]);
     let sent = jobs.enumerate().then(|(index, job)| async move {
         let mut push = queue.push(job?).delay(flags.delay.unwrap_or_default());
+        for (key, value) in headers {
+            push = push.header(key, value);
+        }
         if let Some(key) = &flags.key {
             push = push.key(key);
         }

@@ -108,7 +108,7 @@ impl Exec {
     }
 
     fn start(&self, job: &Attempt) -> io::Result<Child> {
-        let mut command = for_job(&self.line);
+        let mut command = for_job(&self.line, job.headers());
         command
             .env("SINEW_JOB_QUEUE", &self.queue)
             .env("SINEW_JOB_SEQ", job.seq().to_string())

@@ -19,9 +19,10 @@ use super::error::HttpError;
 use super::parameters::Parameters;
 use crate::context::Context;
 use crate::intake::FREE_BYTES;
+use crate::trace_context::{self, TRACESTATE};
 
 /// Headers that have the same name in HTTP and in a message.
-const UNCHANGED: [&str; 4] = [CONTENT_TYPE, CORRELATION_ID, TRACEPARENT, VERSION_HEADER];
+const UNCHANGED: [&str; 5] = [CONTENT_TYPE, CORRELATION_ID, TRACEPARENT, TRACESTATE, VERSION_HEADER];
 
 /// Precedes the names of a message's other headers.
 const PREFIX: &str = "msg-";
@@ -47,7 +48,7 @@ pub(super) async fn read(
             error => HttpError::bad_request(error.to_string()),
         })
     };
-    for (name, value) in request.headers() {
+    for (name, value) in request.headers().iter().filter(|(name, _)| name.as_str() != TRACESTATE) {
         let unchanged = UNCHANGED.into_iter().find(|known| known.eq_ignore_ascii_case(name.as_str()));
         if let Some(key) = unchanged.or_else(|| name.as_str().strip_prefix(PREFIX)) {
             add(key, value.as_bytes())?;
@@ -58,6 +59,8 @@ pub(super) async fn read(
         let (key, value) = pair.split_once(['=', ':']).ok_or_else(invalid)?;
         add(key, value.as_bytes())?;
     }
+    trace_context::add_state(request.headers().get_all(TRACESTATE).iter().map(HeaderValue::as_bytes), &mut headers);
+
     let payload = read_body(request.into_body(), context).await?;
     context.metrics.bytes_in.inc_by(payload.len() as u64);
     Ok((headers, payload))

@@ -21,6 +21,7 @@ use sinew_wire::{Headers, MAX_TEXT, MAX_TOPIC, PublishResult, Refusal, encode_he
 
 use super::runs::Runs;
 use crate::context::Context;
+use crate::trace_context;
 
 /// The [`STATUS`] of the reply to a request that nobody receives.
 pub(crate) const NO_RESPONDERS: &[u8] = b"503";
@@ -172,6 +173,10 @@ impl Requests {
         });
         let headers = Headers::decode(request.headers).unwrap_or_default();
         let correlation = find_header(headers, CORRELATION_ID).map(Bytes::copy_from_slice);
+
+        // Subscribers get the publisher's spelling, because NATS clients tell the cases apart.
+        let respelled = trace_context::in_lower_case(headers);
+        let headers = respelled.as_deref().and_then(|encoded| Headers::decode(encoded).ok()).unwrap_or(headers);
         let call = caller.call(service, headers, request.payload, self.timeout);
         let (service, reply_to) = (service.to_owned(), reply_to.to_owned());
         open.push(call.map(move |reply| Finished { service, reply_to, correlation, has_subscribers, reply }).boxed());

@@ -108,7 +108,7 @@ export function viewer() {
 
 /** The message headers of a response. @param {Response} response */
 export function headersOf(response) {
-  const all = [...response.headers].filter(([name]) => /^(msg-|content-type$|correlation-id$|traceparent$)/.test(name));
+  const all = [...response.headers].filter(([name]) => /^(msg-|content-type$|correlation-id$|traceparent$|tracestate$)/.test(name));
   // The browser makes a letter of each byte, but the node sends UTF-8.
   const decoded = (value) => textOf(Uint8Array.from(value, (letter) => letter.charCodeAt(0))) ?? value;
   return Object.fromEntries(all.map(([name, value]) => [name.replace(/^msg-/, ''), decoded(value)]));
