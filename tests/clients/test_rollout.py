@@ -1,5 +1,6 @@
 """Versions, weights and the metrics of procedures, across nodes."""
 
+import contextlib
 import http.client
 import json
 import socket
@@ -8,6 +9,7 @@ from typing import Any
 import realm_support
 from nodes import PATIENCE, Node, Nodes, wait_until
 
+PARTIAL = 3
 NOT_FOUND = 4
 DENIED = 6
 
@@ -54,6 +56,33 @@ def test_a_call_for_a_version_reaches_it_or_fails(nodes: Nodes) -> None:
         connection.getresponse().read()
         connection.close()
         assert calls(near, "2", "application") == 21
+
+
+def test_the_commands_see_all_of_a_pool_that_exceeds_a_lookup_or_say_what_they_lack(nodes: Nodes) -> None:
+    near, far = nodes.mesh(2, listen=())
+
+    def lines(*words: object) -> int:
+        return len(near.sinew(*words, "--json", check=False).stdout.splitlines())
+
+    with contextlib.ExitStack() as stack:
+        # A lookup takes 64 instances from a node, and an answer holds four with this metadata.
+        for _ in range(2):
+            stack.enter_context(far.running("svc", "announce", *["orders"] * 35))
+        wait_until(lambda: lines("svc", "get", "orders") == 70, "the announcements are listed")
+        for node in [near, far] * 3:
+            stack.enter_context(node.running("serve", "orders", "--metadata=version=2", f"--metadata=pad={'x' * 3500}"))
+        wait_until(lambda: lines("svc", "get", "orders") == 76, "all are listed")
+
+        assert len(near.sinew("svc", "weight", "orders", 7, "--for-version=2").stdout.splitlines()) == 6
+        assert "/req/orders" in json.loads(near.sinew("svc", "openapi").stdout)["paths"]
+
+        far.kill()
+        wait_until(lambda: lines("svc", "get", "orders") == 3, "the node is missed")
+        assert instances(near)["2"]["stale"]
+        for words in ("svc", "get", "orders"), ("svc", "openapi"), ("find", "orders"):
+            codes = [near.sinew(*words, *flag, check=False).returncode for flag in ([], ["--stale"])]
+            assert codes == [PARTIAL, 0], words
+        assert near.sinew("svc", "weight", "orders", 0, "--for-version=3", check=False).returncode == 1
 
 
 def test_a_changed_weight_reaches_other_nodes_and_outlasts_a_reconnect(nodes: Nodes) -> None:

@@ -76,7 +76,7 @@ async fn found(node: &Node, name: &str) -> Result<Value> {
     let server = node.url("unix");
     let begin = Instant::now();
     loop {
-        let looked = sinew(&["svc", "get", name, "--server", &server, "--json"]).await?;
+        let looked = sinew(&["svc", "get", name, "--stale", "--server", &server, "--json"]).await?;
         if looked.code == Some(0) {
             return looked.json()?.into_iter().next().context("an instance");
         }

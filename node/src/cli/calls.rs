@@ -264,6 +264,9 @@ pub(crate) enum Svc {
         /// Name of the service
         #[arg(value_parser = parse_topic)]
         name: String,
+        /// Accept a list that may lack instances, instead of exit code 3
+        #[arg(long, env = "SINEW_SVC_GET_STALE", hide_env = true)]
+        stale: bool,
     },
     /// Change the share of the calls that running instances get
     #[command(after_help = WEIGHT_HELP, group = ArgGroup::new("which").args(["instance", "for_version"]).required(true))]
@@ -282,7 +285,11 @@ pub(crate) enum Svc {
         for_version: Option<String>,
     },
     /// Print the OpenAPI document of the HTTP API, with a typed path for each procedure that you may call
-    Openapi,
+    Openapi {
+        /// Accept a document that may lack procedures or versions, instead of exit code 3
+        #[arg(long, env = "SINEW_SVC_OPENAPI_STALE", hide_env = true)]
+        stale: bool,
+    },
     /// Show the running calls, free slots and waiting calls of each procedure in the realm
     Load {
         /// Show only this procedure, even if nobody provides or calls it

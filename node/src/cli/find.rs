@@ -7,7 +7,7 @@ use sinew_node::parse_duration;
 
 const HELP: &str = "\
 Matches by words, not by meaning: if nothing fits, try other words. Services get their description from --about. \
-Exit codes: 4 nothing fits, 3 nothing fits and a part of the realm did not answer.
+Exit codes: 4 nothing fits, 3 a part of the realm did not answer.
 
 Examples:
   sinew serve parcels.label --exec ./label.sh --about 'Prints the shipping label of a parcel'
@@ -26,6 +26,9 @@ pub(crate) struct Find {
     /// How long other nodes may take to answer, up to 10s
     #[arg(long, env = "SINEW_FIND_WAIT", value_name = "TIME", default_value = "4s", value_parser = parse_wait)]
     pub(crate) wait: Duration,
+    /// Accept a result that lacks the services of silent nodes
+    #[arg(long, env = "SINEW_FIND_STALE", hide_env = true)]
+    pub(crate) stale: bool,
 }
 
 fn parse_wait(text: &str) -> Result<Duration, String> {

@@ -13,6 +13,7 @@ use tokio::time::timeout;
 
 use super::connect::{CLOSE_TIMEOUT, close_on_error, connect, few_retries};
 use super::payload::{self, Payload, Values};
+use super::pool::Pool;
 use crate::cli::{Call, Common, Strategy};
 use crate::exit::{Code, call_code, failure, usage};
 use crate::output::Output;
@@ -93,12 +94,16 @@ pub(super) async fn find_instance(
     id: &str,
     limit: Duration,
 ) -> anyhow::Result<ServiceInstance> {
-    let mut found = client.lookup_within(name, limit).await?;
+    let pool = Pool::look_up(client, name, limit).await?;
+    let doubt = pool.doubt().map(|doubt| format!(", but {doubt}")).unwrap_or_default();
+    let mut found = pool.into_instances();
     found.retain(|one| one.provider.to_string() == id || one.instance.to_string() == id);
     if found.iter().any(|one| one.instance != found[0].instance) {
         return Err(usage(format!("{id} has several instances; `sinew svc get {name}` shows their numbers")));
     }
-    found.pop().ok_or_else(|| failure(Code::NobodyThere, format!("{name}: the lookup has found no instance {id}")))
+    found
+        .pop()
+        .ok_or_else(|| failure(Code::NobodyThere, format!("{name}: the lookup has found no instance {id}{doubt}")))
 }
 
 fn builder(client: &Client, call: &Call, deadline: Option<Duration>) -> CallBuilder {

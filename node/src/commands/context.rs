@@ -36,7 +36,9 @@ pub(super) fn apply(common: &mut Common, command: &mut Command, output: Output) 
         | Command::Serve(_)
         | Command::Forward(_)
         | Command::Find(_)
-        | Command::Svc(Svc::Ls { .. } | Svc::Openapi | Svc::Get { .. } | Svc::Weight { .. } | Svc::Announce { .. })
+        | Command::Svc(
+            Svc::Ls { .. } | Svc::Openapi { .. } | Svc::Get { .. } | Svc::Weight { .. } | Svc::Announce { .. },
+        )
         | Command::Store(_)
         | Command::Bench(_) => &mut AdminFlags::default(),
         Command::Peers(admin)

@@ -5,6 +5,7 @@ use serde_json::{Map, Value, json};
 use sinew_client::{FindError, FoundService, Reconnect};
 
 use super::connect::{close_on_error, connect, within};
+use super::partial::{incomplete, marked};
 use super::table::Listing;
 use crate::cli::{Common, Find};
 use crate::exit::{Code, failure};
@@ -20,16 +21,16 @@ pub(crate) async fn run(find: Find, common: Common, output: Output) -> anyhow::R
         let found = within(common.timeout().saturating_add(find.wait), "find", search).await?;
         let nothing = "no service fits these words; try others, or list all services: sinew svc ls";
         let listing = Listing { head: ["NAME", "FIT", "ABOUT"], nothing };
-        listing.print(output, found.services.iter().take(find.limit.into()), |one| row(one), |one| cells(one))?;
-        if found.missing > 0 {
-            output.error("the result may be incomplete: not all nodes answered in time; try a longer --wait");
+        let is_partial = found.missing > 0;
+        let shown = found.services.iter().take(find.limit.into());
+        listing.print(output, shown, |one| marked(row(one), is_partial), |one| cells(one))?;
+
+        if is_partial {
+            let reason = "the result may be incomplete: not all nodes answered in time; try a longer --wait";
+            incomplete(reason.to_owned(), find.stale, output)?;
         }
         client.close().await?;
-        Ok(match (found.services.len(), found.missing) {
-            (0, 0) => Code::NobodyThere,
-            (0, _) => Code::TimedOut,
-            _ => Code::Ok,
-        })
+        Ok(if found.services.is_empty() { Code::NobodyThere } else { Code::Ok })
     };
     close_on_error(std::slice::from_ref(&client), work).await
 }

@@ -1,14 +1,15 @@
 //! The instances of one service: `sinew svc get` and `sinew svc weight`.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use futures::future::join_all;
+use futures::{StreamExt, stream};
 use serde_json::{Value, json};
-use sinew_client::{CallError, Client, Description, ListError, LookupError, Schema, ServiceInstance};
+use sinew_client::{CallError, Client, Description, LookupError, Schema, ServiceInstance};
 use sinew_wire::rollout::WEIGHT;
 
 use super::call::{find_instance, name_missing_nodes};
-use super::connect::within;
+use super::partial::{incomplete, marked};
+use super::pool::Pool;
 use super::table::Listing;
 use crate::cli::Common;
 use crate::exit::{Code, call_code, failure};
@@ -18,28 +19,45 @@ use crate::output::Output;
 /// A frozen instance must not hold up the list of the others for long.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// How many instances are asked at once. A client may have only so many open calls.
+const CONCURRENCY: usize = 256;
+
 /// An instance, and what it says about itself.
 struct Described<'a> {
     instance: &'a ServiceInstance,
     description: Result<Description, CallError>,
 }
 
-pub(super) async fn get(client: &Client, name: &str, common: &Common, output: Output) -> anyhow::Result<Code> {
-    let instances = match client.lookup_within(name, common.timeout()).await {
-        Ok(instances) => instances,
+pub(super) async fn get(
+    client: &Client,
+    name: &str,
+    accepts_stale: bool,
+    common: &Common,
+    output: Output,
+) -> anyhow::Result<Code> {
+    let begun = Instant::now();
+    let limit = DESCRIBE_TIMEOUT.min(common.timeout());
+
+    // Only a plain lookup says why it has found nothing.
+    match client.lookup_within(name, common.timeout()).await {
+        Ok(_) => {}
         Err(error @ (LookupError::NotFound | LookupError::NoPeers)) => {
             output.error(format_args!("{name}: {error}"));
             name_missing_nodes(client, name, output).await;
             return Ok(Code::NobodyThere);
         }
         Err(error) => return Err(error.into()),
-    };
-    let limit = DESCRIBE_TIMEOUT.min(common.timeout());
+    }
+    let pool = Pool::look_up(client, name, common.timeout().saturating_sub(begun.elapsed()).max(limit)).await?;
+    let (doubt, instances) = (pool.doubt(), pool.into_instances());
+
     let describe = async |instance| Described { instance, description: client.describe(instance, limit).await };
-    let described = join_all(instances.iter().map(describe)).await;
+    let asked: Vec<_> = instances.iter().map(describe).collect();
+    let described: Vec<_> = stream::iter(asked).buffered(CONCURRENCY).collect().await;
 
     let head = ["INSTANCE", "HOST", "VERSION", "WEIGHT", "HEALTH", "PROVIDER", "NODE", "REGION", "METADATA"];
-    Listing { head, nothing: "nobody provides it" }.print(output, &described, |one| one.row(), |one| one.cells())?;
+    let listing = Listing { head, nothing: "nobody provides it" };
+    listing.print(output, &described, |one| marked(one.row(), doubt.is_some()), |one| one.cells())?;
     if !output.is_json() {
         print_schemas(&described, output)?;
     }
@@ -49,23 +67,11 @@ pub(super) async fn get(client: &Client, name: &str, common: &Common, output: Ou
         }
     }
 
-    let all = within(common.timeout(), "services", count(client, name)).await?;
-    if instances.len() < all {
-        let shown = instances.len();
-        output.say_always(format_args!("{shown} of {all} providers: no more fit into one answer, or a node is silent"));
+    match doubt {
+        Some(doubt) => incomplete(format!("{name} may have further instances: {doubt}"), accepts_stale, output),
+        None if instances.is_empty() => Ok(Code::NobodyThere),
+        None => Ok(Code::Ok),
     }
-    Ok(Code::Ok)
-}
-
-/// The number of a service's providers in the realm.
-async fn count(client: &Client, name: &str) -> Result<usize, ListError> {
-    let mut services = client.services();
-    while let Some(row) = services.next().await? {
-        if row.name == name {
-            return Ok(row.instances as usize);
-        }
-    }
-    Ok(0)
 }
 
 /// Prints each schema once for each version that offers it.
@@ -153,20 +159,21 @@ pub(super) async fn set_weight(
     common: &Common,
     output: Output,
 ) -> anyhow::Result<Code> {
-    let (instances, is_complete) = match selection {
-        Selection::Instance(id) => (vec![find_instance(client, name, id, common.timeout()).await?], true),
+    let (instances, doubt) = match selection {
+        Selection::Instance(id) => (vec![find_instance(client, name, id, common.timeout()).await?], None),
         Selection::Version(version) => {
-            let mut report = client.lookup_report(name, common.timeout()).await?;
-            report.providers.retain(|one| one.version() == Some(version));
-            if report.providers.is_empty() {
-                let text = format!("{name}: the lookup has found no instance of version {version}");
-                return Err(failure(Code::NobodyThere, text));
+            let pool = Pool::look_up(client, name, common.timeout()).await?;
+            let (doubt, mut instances) = (pool.doubt(), pool.into_instances());
+            instances.retain(|one| one.version() == Some(version));
+            if instances.is_empty() && doubt.is_none() {
+                return Err(failure(Code::NobodyThere, format!("{name} has no instance of version {version}")));
             }
-            (report.providers, report.complete)
+            (instances, doubt)
         }
     };
 
-    let results = join_all(instances.iter().map(|instance| client.set_weight(instance, weight))).await;
+    let asked: Vec<_> = instances.iter().map(|instance| client.set_weight(instance, weight)).collect();
+    let results: Vec<_> = stream::iter(asked).buffered(CONCURRENCY).collect().await;
     let mut code = Code::Ok;
     for (instance, result) in instances.iter().zip(results) {
         let (number, before) = (instance.instance.to_string(), instance.weight());
@@ -182,9 +189,8 @@ pub(super) async fn set_weight(
         }
     }
 
-    if !is_complete {
-        output
-            .error(format_args!("{name} may have further instances: a node is silent, or no more fit into one answer"));
+    if let Some(doubt) = doubt {
+        output.error(format_args!("{name} may have instances whose weight is unchanged: {doubt}"));
         return Ok(Code::Failure);
     }
     Ok(code)

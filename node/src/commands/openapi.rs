@@ -6,10 +6,12 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use futures::{StreamExt, stream};
 use serde_json::json;
-use sinew_client::{CallError, Client, LookupError, Refusal, Schema, ServiceInstance};
+use sinew_client::{CallError, Client, Refusal, Schema, ServiceInstance};
 use sinew_protocols::{DescribedProcedure, openapi_with};
 
 use super::connect::within;
+use super::partial::{incomplete, lacking_services};
+use super::pool::Pool;
 use crate::cli::Common;
 use crate::exit::Code;
 use crate::human::clean;
@@ -22,15 +24,20 @@ const CONCURRENCY: usize = 16;
 const MAX_FAILURES: usize = 3;
 
 /// Prints the document even if it lacks a procedure, and then fails.
-pub(super) async fn run(client: &Client, common: &Common, output: Output) -> Result<Code> {
-    let rows = within(common.timeout(), "services", client.services().all()).await?;
-    let asked: Vec<_> = rows.iter().map(|row| describe(client, &row.name, common.timeout(), output)).collect();
+pub(super) async fn run(client: &Client, accepts_stale: bool, common: &Common, output: Output) -> Result<Code> {
+    let report = within(common.timeout(), "services", client.services_report()).await?;
+    let rows = &report.services;
+    let asked: Vec<_> = rows.iter().map(|row| look_up(client, &row.name, common.timeout(), output)).collect();
     let answers: Vec<_> = stream::iter(asked).buffered(CONCURRENCY).collect().await;
 
     let (mut procedures, mut code) = (Vec::<DescribedProcedure>::new(), Code::Ok);
+    let mut lack = (!report.complete).then(|| lacking_services("document", &report.missing));
     for (row, answer) in rows.iter().zip(answers) {
         match answer {
-            Ok(procedure) => procedures.extend(procedure),
+            Ok((procedure, doubt)) => {
+                procedures.extend(procedure);
+                lack = lack.or_else(|| Some(format!("the document may lack a version of {}: {}", row.name, doubt?)));
+            }
             Err(error) => {
                 output.error(clean(&format!("the document lacks {}: {error:#}", row.name)));
                 code = Code::Failure;
@@ -40,15 +47,32 @@ pub(super) async fn run(client: &Client, common: &Common, output: Output) -> Res
 
     let document = openapi_with(&procedures);
     output.result(&document, format_args!("{document:#}"))?;
+    if let Some(lack) = lack {
+        incomplete(clean(&lack), accepts_stale || code != Code::Ok, output)?;
+    }
     Ok(code)
 }
 
+/// The procedure, and why it may have further versions.
+async fn look_up(
+    client: &Client,
+    name: &str,
+    limit: Duration,
+    output: Output,
+) -> Result<(Option<DescribedProcedure>, Option<String>)> {
+    let pool = Pool::look_up(client, name, limit).await?;
+    let doubt = pool.doubt();
+    Ok((describe(client, name, pool.into_instances(), limit, output).await?, doubt))
+}
+
 /// `None` for a name that is only announced or is gone, and for a procedure that HTTP cannot call.
-async fn describe(client: &Client, name: &str, limit: Duration, output: Output) -> Result<Option<DescribedProcedure>> {
-    let mut instances = match client.lookup_within(name, limit).await {
-        Err(LookupError::NotFound) => return Ok(None),
-        found => found?,
-    };
+async fn describe(
+    client: &Client,
+    name: &str,
+    mut instances: Vec<ServiceInstance>,
+    limit: Duration,
+    output: Output,
+) -> Result<Option<DescribedProcedure>> {
     // An instance without weight gets no ordinary call, so its types do not matter.
     if instances.iter().any(|one| one.weight() > 0) {
         instances.retain(|one| one.weight() > 0);

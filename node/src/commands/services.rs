@@ -12,10 +12,11 @@ use sinew_observe::api::{Load, Loads};
 use super::admin::{self, Admin};
 use super::connect::{close_on_error, connect, ensure_responsive, lease_refused, within};
 use super::instances::{Selection, get, set_weight};
+use super::partial::{incomplete, lacking_services, marked};
 use super::signals::Signals;
 use super::table::Listing;
 use crate::cli::{AdminFlags, Common, Svc};
-use crate::exit::{Code, partial};
+use crate::exit::Code;
 use crate::human::cell;
 use crate::output::Output;
 
@@ -25,8 +26,9 @@ pub(crate) async fn run(command: Svc, common: Common, output: Output) -> anyhow:
         Svc::Ls { stale } => {
             with_client(common, Reconnect::never(), async |client| list(client, stale, common, output).await).await
         }
-        Svc::Get { name } => {
-            with_client(common, Reconnect::never(), async |client| get(client, &name, common, output).await).await
+        Svc::Get { name, stale } => {
+            let work = async |client: &Client| get(client, &name, stale, common, output).await;
+            with_client(common, Reconnect::never(), work).await
         }
         Svc::Weight { name, weight, instance, for_version } => {
             let selection =
@@ -34,8 +36,8 @@ pub(crate) async fn run(command: Svc, common: Common, output: Output) -> anyhow:
             let work = async |client: &Client| set_weight(client, &name, &selection, weight, common, output).await;
             with_client(common, Reconnect::never(), work).await
         }
-        Svc::Openapi => {
-            let work = async |client: &Client| super::openapi::run(client, common, output).await;
+        Svc::Openapi { stale } => {
+            let work = async |client: &Client| super::openapi::run(client, stale, common, output).await;
             with_client(common, Reconnect::never(), work).await
         }
         Svc::Load { name, stale, admin } => load(name, stale, admin, common, output).await,
@@ -99,23 +101,11 @@ async fn load(
     Ok(Code::Ok)
 }
 
-fn incomplete(reason: String, accepts_stale: bool, output: Output) -> anyhow::Result<Code> {
-    if !accepts_stale {
-        return Err(partial(reason));
-    }
-    output.say_always(reason);
-    Ok(Code::Ok)
-}
-
 async fn list(client: &Client, stale: bool, common: &Common, output: Output) -> anyhow::Result<Code> {
     let report = within(common.timeout(), "services", client.services_report()).await?;
     let listing = Listing { head: ["INSTANCES", "NODES", "NAME"], nothing: "no service is announced" };
     let json = |ServiceSummaryRow { name, instances, nodes }: &_| {
-        let mut row = json!({ "name": name, "instances": instances, "nodes": nodes });
-        if !report.complete {
-            row["stale"] = true.into();
-        }
-        row
+        marked(json!({ "name": name, "instances": instances, "nodes": nodes }), !report.complete)
     };
     let cells = |row: &ServiceSummaryRow| [row.instances.to_string(), row.nodes.to_string(), row.name.clone()];
     listing.print(output, report.services, json, cells)?;
@@ -123,8 +113,7 @@ async fn list(client: &Client, stale: bool, common: &Common, output: Output) -> 
     if report.complete {
         return Ok(Code::Ok);
     }
-    let nodes: Vec<_> = report.missing.iter().map(|node| node.short().to_string()).collect();
-    incomplete(format!("the list may lack the services of missing nodes: {}", nodes.join(", ")), stale, output)
+    incomplete(lacking_services("list", &report.missing), stale, output)
 }
 
 /// Announces the services, then waits for a signal or the loss of a lease.

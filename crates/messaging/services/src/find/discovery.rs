@@ -25,6 +25,7 @@ use crate::find::facts::{Departure, Fact};
 use crate::find::local::LocalChanges;
 use crate::find::maintenance::maintain;
 use crate::find::network::Network;
+use crate::find::page::PageStart;
 use crate::find::presence::PresenceView;
 use crate::find::protocol::Question;
 use crate::find::provider::{Providers, ProvidersError, Scope};
@@ -360,6 +361,7 @@ impl Discovery {
         if name == LookupReport::ANY_SERVICE {
             return LookupReport::new(LookupOutcome::NotFound, self.unlisted_nodes().await, false);
         }
+        let (name, page) = PageStart::split(name);
         if let Err(error) = check_name(name) {
             return LookupReport::refused(refusal_of(error, 0));
         }
@@ -368,7 +370,7 @@ impl Discovery {
         if let Some(refused) = denied() {
             return refused;
         }
-        let report = Box::pin(self.shared().lookup(name, deadline)).await;
+        let report = Box::pin(self.shared().lookup(name, page, deadline)).await;
         if permit.generation() == generation { report } else { denied().unwrap_or(report) }
     }
 

@@ -6,12 +6,13 @@ use std::time::{Duration, Instant};
 use hashbrown::HashSet;
 use sinew_connection::clock;
 use sinew_membership::knowledge::Knowledge;
-use sinew_wire::{LookupOutcome, LookupReport, PeerId};
+use sinew_wire::{LookupOutcome, LookupReport, PeerId, ServiceInstance};
 use tokio::sync::watch;
 use tokio::time::{self, sleep_until};
 
 use crate::find::fetch::RETRY_PAUSE;
 use crate::find::listing::Listing;
+use crate::find::page::{self, PageStart};
 use crate::find::provider::ProvidersError;
 use crate::find::state::DiscoveryState;
 use crate::find::table::{Origin, Row};
@@ -28,6 +29,7 @@ const MAX_FOUND: usize = 256;
 struct Lookup<'a> {
     shared: &'a Arc<DiscoveryState>,
     name: &'a str,
+    page: Option<PageStart>,
     since: Instant,
     /// The nodes that may have had the service at the start. Each is asked or named as missing, unless it gives the
     /// service up. Nodes that get the service later are not awaited, so that a busy realm cannot prolong the lookup.
@@ -51,12 +53,17 @@ struct Reading {
 
 impl DiscoveryState {
     /// See [`crate::find::Discovery::lookup_report`].
-    pub(crate) async fn lookup(self: &Arc<Self>, name: &str, deadline: Duration) -> LookupReport {
+    pub(crate) async fn lookup(
+        self: &Arc<Self>,
+        name: &str,
+        page: Option<PageStart>,
+        deadline: Duration,
+    ) -> LookupReport {
         let limit = if deadline.is_zero() { self.config.lookup_timeout } else { deadline.min(MAX_DEADLINE) };
         let until = time::Instant::now() + limit;
         let mut knowledge = self.watch_knowledge();
         let mut lookup =
-            Lookup { shared: self, name, since: clock::now(), expected: HashSet::new(), is_learning: true };
+            Lookup { shared: self, name, page, since: clock::now(), expected: HashSet::new(), is_learning: true };
 
         let mut reading = lookup.read();
         let counter = if reading.may_improve { &self.cached.misses } else { &self.cached.hits };
@@ -133,7 +140,7 @@ impl Lookup<'_> {
         }
         drop(answered);
 
-        let asked = shared.ask(name, table, &wanted, shared.config.instances_taken);
+        let asked = shared.ask(name, table, &wanted, self.per_node());
         let may_improve = asked.is_ok() && (is_awaiting || !wanted.is_empty());
         let is_unsure = !matches!(located, Ok(true) | Err(ProvidersError::NoPeers));
         silent.extend((is_joining || is_unsure).then_some(shared.node));
@@ -146,10 +153,26 @@ impl Lookup<'_> {
     /// A member that is suspected of having failed sends no gossip, so its silence does not confirm an old listing.
     fn listing<'a>(&self, node: &PeerId, row: &'a Row) -> Option<&'a Arc<Listing>> {
         let is_suspect = || self.shared.links.get().is_some_and(|links| links.is_suspect(node));
-        row.listing(self.since, Duration::ZERO).filter(|listing| self.since <= listing.expires || !is_suspect())
+        let listing = row.listing(self.since, Duration::ZERO)?;
+        let is_long_enough = listing.is_whole || listing.limit >= self.per_node();
+        (is_long_enough && (self.since <= listing.expires || !is_suspect())).then_some(listing)
     }
 
-    fn report(&self, Reading { mut listings, silent, unreachable, nothing, .. }: Reading) -> LookupReport {
+    /// How many instances to ask each node for.
+    fn per_node(&self) -> usize {
+        if self.page.is_some() { page::MAX_PER_NODE } else { self.shared.config.instances_taken }
+    }
+
+    /// The instances of a page and of the later ones, and whether a node has more than it has listed.
+    fn page(&self, start: PageStart, listings: &[(PeerId, Arc<Listing>)]) -> (Vec<ServiceInstance>, bool) {
+        let now = clock::now();
+        let local = self.shared.local_instances(self.name, usize::MAX, now).into_iter();
+        let found = start.select(local.chain(listings.iter().flat_map(|(_, listing)| listing.instances(now))));
+        (found, listings.iter().any(|(_, listing)| !listing.is_whole))
+    }
+
+    /// Some instances of each node, and whether there are more.
+    fn sample(&self, listings: &mut [(PeerId, Arc<Listing>)]) -> (Vec<ServiceInstance>, bool) {
         let Self { shared, name, .. } = *self;
         let now = clock::now();
         let per_node = shared.config.instances_taken;
@@ -160,10 +183,18 @@ impl Lookup<'_> {
             listings.rotate_left(start);
         }
 
-        let mut found = shared.local_instances(name, now);
+        let mut found = shared.local_instances(name, per_node, now);
         found.extend(listings.iter().flat_map(|(_, listing)| listing.instances(now).take(per_node)).take(MAX_FOUND));
         let is_cut = shared.snapshot.load().get(name).is_some_and(|here| here.len() > per_node)
             || listings.iter().any(|(_, listing)| !listing.is_whole || listing.instances.len() > per_node);
+        (found, is_cut)
+    }
+
+    fn report(&self, Reading { mut listings, silent, unreachable, nothing, .. }: Reading) -> LookupReport {
+        let (found, is_cut) = match self.page {
+            Some(start) => self.page(start, &listings),
+            None => self.sample(&mut listings),
+        };
 
         // A node that has restarted counts as missing only until its providers are back.
         let mut missing = unreachable;

@@ -40,6 +40,7 @@ mod lookup;
 mod maintenance;
 mod network;
 mod notices;
+mod page;
 mod presence;
 mod protocol;
 mod provider;

@@ -331,11 +331,10 @@ impl DiscoveryState {
         }
     }
 
-    /// Up to `instances_taken` local instances. If there are more, the selection rotates.
-    pub(crate) fn local_instances(&self, name: &str, now: Instant) -> Vec<ServiceInstance> {
+    /// Up to `most` local instances. If there are more, the selection rotates.
+    pub(crate) fn local_instances(&self, name: &str, most: usize, now: Instant) -> Vec<ServiceInstance> {
         let snapshot = self.snapshot.load();
         let Some(service) = snapshot.get(name) else { return Vec::new() };
-        let most = self.config.instances_taken;
         let start = if service.len() > most { self.turn() } else { 0 };
         let instances = service.live_from(start, now).take(most);
         instances
