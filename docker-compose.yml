@@ -33,7 +33,7 @@ x-node: &node
       condition: service_completed_successfully
   environment: &environment
     # The admin servers need a token because requests from the host do not arrive on the container's loopback address.
-    # Choose a secret one before you publish the ports on other addresses.
+    # Choose a secret one before you publish the ports on other addresses, and put it into prometheus.yml too.
     SINEW_ADMIN_TOKEN: ${SINEW_ADMIN_TOKEN:-sinew-on-this-host}
     # The address to which the admin pages link. A node that publishes its own ports names those instead.
     SINEW_PROTOCOLS_ADVERTISE: http://127.0.0.1:${SINEW_HTTP_PORT:-4700}

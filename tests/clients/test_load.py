@@ -16,8 +16,14 @@ def test_the_load_of_a_procedure_from_zero_workers_to_a_backlog(nodes):
         names = ("running_calls", "free_slots", "waiting_calls", "no_provider_total")
         return [sum(node.metric(f'sinew_procedure_{name}{{procedure="render"}}') for node in (near, far)) for name in names]
 
+    def realm(node):
+        lines = node.admin("/metrics/realm").splitlines()
+        names = ("running_calls", "free_slots", "waiting_calls", "no_provider_total")
+        series = [f'sinew_realm_procedure_{name}{{procedure="render"' for name in names]
+        return [sum(int(line.split()[-1]) for line in lines if line.startswith(start)) for start in series]
+
     def expect(*counts):
-        wait_until(lambda: load() == metrics() == list(counts), f"the load is {counts}")
+        wait_until(lambda: load() == metrics() == realm(near) == realm(far) == list(counts), f"the load is {counts}")
 
     expect(0, 0, 0, 0)
     assert near.sinew("call", "render", "x", check=False).returncode == 4
@@ -30,3 +36,8 @@ def test_the_load_of_a_procedure_from_zero_workers_to_a_backlog(nodes):
         call = ("call", "render", "x", "--deadline=5m")
         with near.running(*call), near.running(*call), far.running(*call):
             expect(1, 0, 2, 1)
+            assert "sinew_realm_missing_nodes 0\n" in near.admin("/metrics/realm")
+
+            far.pause()
+            page = near.admin("/metrics/realm")
+            assert "sinew_realm_missing_nodes 1\n" in page and "sinew_realm_node_missing{name=" in page

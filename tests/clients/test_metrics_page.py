@@ -21,7 +21,8 @@ def test_the_page_names_exactly_the_metrics_of_a_node(nodes: Nodes) -> None:
     wait_until(lambda: all(name in leaf.admin("/metrics") for name in late), f"the leaf exports {late}")
     wait_until(lambda: hub.metric("sinew_leaf_up"), "the hub exports its leaf")
 
-    families = re.findall(r"^# TYPE (\w+) (\w+)", leaf.admin("/metrics") + hub.admin("/metrics"), re.MULTILINE)
+    pages = leaf.admin("/metrics") + hub.admin("/metrics") + hub.admin("/metrics/realm")
+    families = re.findall(r"^# TYPE (\w+) (\w+)", pages, re.MULTILINE)
     exported = {name + SUFFIXES.get(kind, "") for name, kind in families}
     documented = set(re.findall(r"\bsinew_\w+", PAGE.read_text()))
     assert documented == exported, f"{PAGE}: add {sorted(exported - documented)}, remove {sorted(documented - exported)}"

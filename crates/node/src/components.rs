@@ -155,7 +155,8 @@ impl Components {
         survey.export(readings);
         let (protocol_server, mut routes) =
             protocols.serve(&handles, survey.clone(), leaves.on_leaf(), readings, tasks);
-        routes.extend([survey.load_route(), uplinks::route(&leaves)]);
+        routes.extend(survey.load_routes());
+        routes.push(uplinks::route(&leaves));
         Ok(Self { handles, protocol_server, leaves, routes, retained, access, log_guard })
     }
 }

@@ -18,6 +18,18 @@ scrape_configs:
         port: 4600
         refresh_interval: 10s
 
+  # The load of the procedures in the whole realm, with embedded workers. A scrape asks all nodes, so two targets suffice.
+  - job_name: sinew-load
+    metrics_path: /metrics/realm
+    # A scrape waits for silent nodes.
+    scrape_interval: 10s
+    scrape_timeout: 10s
+    # The nodes' admin token. Keep a secret one in a file, and name that as credentials_file.
+    authorization:
+      credentials: sinew-on-this-host
+    static_configs:
+      - targets: ["node1:4600", "node2:4600"]
+
   # Is the node ready? The exporter asks, and its answer is probe_success.
   - job_name: sinew-ready
     metrics_path: /probe

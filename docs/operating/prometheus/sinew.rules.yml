@@ -6,7 +6,7 @@ groups:
   - name: sinew-nodes
     rules:
       - alert: SinewNodeDown
-        expr: up{job=~"sinew.*", job!~".*-ready"} == 0
+        expr: up{job=~"sinew.*", job!~".*-(ready|load)"} == 0
         for: 30s
         labels: { severity: critical }
         annotations:
@@ -31,6 +31,16 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "nobody asks whether {{ $labels.instance }} is ready: is the blackbox exporter down?"
+          runbook: docs/operating/troubleshooting.md
+          section: "A node is down or not ready"
+
+      # An autoscaler would take the missing figures for an idle pool.
+      - alert: SinewLoadUnknown
+        expr: max by (job) (up{job=~"sinew.*-load"}) == 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "no node reports the load of the procedures: is the admin token right?"
           runbook: docs/operating/troubleshooting.md
           section: "A node is down or not ready"
 

@@ -12,6 +12,8 @@ tests:
     input_series:
       - { series: 'up{job="sinew", instance="a"}', values: '1+0x4 0+0x20 1+0x60' }
       - { series: 'up{job="sinew", instance="b"}', values: '1+0x90' }
+      - { series: 'up{job="sinew-load", instance="a"}', values: '0+0x90' }
+      - { series: 'up{job="sinew-load", instance="b"}', values: '1+0x30 0+0x60' }
       - { series: 'up{job="sinew-ready", instance="a"}', values: '1+0x4 0+0x90' }
       - { series: 'up{job="sinew-ready", instance="b"}', values: '1+0x90' }
       - { series: 'probe_success{job="sinew-ready", instance="a"}', values: '1+0x4 0+0x20 1+0x60' }
@@ -41,6 +43,17 @@ tests:
       - alertname: SinewNodeNotReady
         eval_time: 10m
         exp_alerts: []
+      - alertname: SinewLoadUnknown
+        eval_time: 7m
+        exp_alerts: [] # one node is enough
+      - alertname: SinewLoadUnknown
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: sinew-load }
+            exp_annotations:
+              summary: "no node reports the load of the procedures: is the admin token right?"
+              runbook: docs/operating/troubleshooting.md
+              section: "A node is down or not ready"
       - alertname: SinewReadinessUnknown
         eval_time: 5m
         exp_alerts: []
@@ -419,6 +432,28 @@ tests:
           - exp_labels: { severity: warning, job: sinew, procedure: orders.create, version: "2" }
             exp_annotations:
               summary: "orders.create, version 2: calls take over four times as long as before"
+              runbook: docs/operating/troubleshooting.md
+              section: "A procedure fails or is slow"
+
+  - # calls that go from 20 s to 120 s, and calls that go from 0.9 s to 1.1 s
+    interval: 1m
+    input_series:
+      - { series: 'sinew_procedure_call_seconds_bucket{job="sinew", instance="a", procedure="chat.answer", version="", le="10"}', values: '0+0x120' }
+      - { series: 'sinew_procedure_call_seconds_bucket{job="sinew", instance="a", procedure="chat.answer", version="", le="20"}', values: '0+10x100 1000+0x19' }
+      - { series: 'sinew_procedure_call_seconds_bucket{job="sinew", instance="a", procedure="chat.answer", version="", le="100"}', values: '0+10x100 1000+0x19' }
+      - { series: 'sinew_procedure_call_seconds_bucket{job="sinew", instance="a", procedure="chat.answer", version="", le="200"}', values: '0+10x120' }
+      - { series: 'sinew_procedure_call_seconds_bucket{job="sinew", instance="a", procedure="chat.answer", version="", le="+Inf"}', values: '0+10x120' }
+      - { series: 'sinew_procedure_call_seconds_bucket{job="sinew", instance="a", procedure="images.render", version="", le="0.5"}', values: '0+0x120' }
+      - { series: 'sinew_procedure_call_seconds_bucket{job="sinew", instance="a", procedure="images.render", version="", le="1"}', values: '0+10x100 1000+0x19' }
+      - { series: 'sinew_procedure_call_seconds_bucket{job="sinew", instance="a", procedure="images.render", version="", le="2"}', values: '0+10x120' }
+      - { series: 'sinew_procedure_call_seconds_bucket{job="sinew", instance="a", procedure="images.render", version="", le="+Inf"}', values: '0+10x120' }
+    alert_rule_test:
+      - alertname: SinewProcedureSlow
+        eval_time: 118m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: sinew, procedure: chat.answer }
+            exp_annotations:
+              summary: "chat.answer: calls take over four times as long as before"
               runbook: docs/operating/troubleshooting.md
               section: "A procedure fails or is slow"
 

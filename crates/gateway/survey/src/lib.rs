@@ -7,6 +7,7 @@ mod answer;
 pub mod index;
 pub mod json;
 mod links;
+mod load;
 pub mod question;
 pub mod shown;
 mod topics;
@@ -17,8 +18,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
-use sinew_observe::api::{Load, Loads};
+use sinew_observe::api::Load;
 use sinew_observe::{Readings, Route};
 use sinew_peers::Gateway;
 use sinew_services::find::Discovery;
@@ -28,6 +28,7 @@ use tokio::runtime::Handle;
 use self::answer::Answerer;
 use self::links::Links;
 pub use self::links::Member;
+use self::load::RealmLoad;
 use self::question::Question;
 pub use self::topics::Topics;
 
@@ -80,41 +81,38 @@ impl Survey {
         readings.counter("topics_unlisted", help, move || topics.unlisted());
     }
 
-    /// The admin route with the load of each procedure, summed over the realm.
-    pub fn load_route(&self) -> Route {
+    /// The admin routes with the load of each procedure in the realm, as JSON and as metrics.
+    pub fn load_routes(&self) -> [Route; 2] {
         let survey = self.clone();
-        Route::with_query("/api/v1/load", move |_| Ok(Handle::current().block_on(survey.load())))
+        let load = move || Handle::current().block_on(survey.load());
+        let for_metrics = load.clone();
+        [
+            Route::with_query("/api/v1/load", move |_| Ok(load().into_json())),
+            Route::metrics("/metrics/realm", move |page| for_metrics().export(page)),
+        ]
     }
 
-    async fn load(&self) -> Value {
+    async fn load(&self) -> RealmLoad {
         let unlisted = self.discovery.unlisted_nodes().await;
-        let (sums, mut missing) = self.loads().await;
+        let mut load = self.ask_for_load().await;
 
         // A node that has failed is not asked any more, but its providers may still be running.
         let members = self.members();
         for node in unlisted {
             let member = members.iter().find(|member| member.id == node);
-            let name = member.map_or_else(|| node.short().to_string(), |member| member.name.clone());
-            if !missing.contains(&name) {
-                missing.push(name);
-            }
+            load.add_missing(member.map_or_else(|| node.short().to_string(), |member| member.name.clone()));
         }
-        json!(Loads { procedures: Some(sums), missing: Some(missing) })
+        load
     }
 
     /// The load of each procedure, summed over the realm, and the names of the nodes that the sums lack.
     pub async fn loads(&self) -> (BTreeMap<String, Load>, Vec<String>) {
-        let answers = self.ask::<BTreeMap<String, Load>>(self.members(), &Question::Load).await;
+        self.ask_for_load().await.into_sums()
+    }
 
-        let mut sums: BTreeMap<String, Load> = BTreeMap::new();
-        for (name, part) in answers.given.into_iter().flat_map(|(_, loads)| loads) {
-            let sum = sums.entry(name).or_default();
-            sum.running = sum.running.saturating_add(part.running);
-            sum.free = sum.free.saturating_add(part.free);
-            sum.waiting = sum.waiting.saturating_add(part.waiting);
-            sum.no_provider = sum.no_provider.saturating_add(part.no_provider);
-        }
-        (sums, answers.missing)
+    async fn ask_for_load(&self) -> RealmLoad {
+        let Answers { given, missing } = self.ask(self.members(), &Question::Load).await;
+        RealmLoad::new(given, missing)
     }
 
     /// The topics of all nodes.

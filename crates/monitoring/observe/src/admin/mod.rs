@@ -36,8 +36,8 @@ pub use self::dashboard::console_file;
 use self::error::error;
 use self::listener::Listener;
 pub use self::pass::LocalPass;
+use self::route::metrics_page;
 pub use self::route::{Query, Route, RouteError};
-use crate::metrics::text;
 use crate::{Health, Registry, Scope, Viewers};
 
 /// The built-in paths, listed in the 404 response.
@@ -210,7 +210,10 @@ fn routes(sources: Arc<Sources>) -> Router {
         let is_action = route.is_action;
         let respond = move |State(sources), RawQuery(query), headers: HeaderMap| {
             let is_refused = is_action && headers.contains_key(header::ORIGIN);
-            respond_blocking(sources, move |_| if is_refused { refuse_web_page() } else { route.respond(query) })
+            respond_blocking(
+                sources,
+                move |_| if is_refused { refuse_web_page() } else { route.respond(query, &headers) },
+            )
         };
         router = router.route(path, if is_action { post(respond) } else { get(respond) });
         paths.push(path);
@@ -261,17 +264,7 @@ async fn nats_health(State(sources): State<Arc<Sources>>, RawQuery(query): RawQu
 }
 
 async fn metrics(State(sources): State<Arc<Sources>>, headers: HeaderMap) -> Response {
-    let accept: Vec<&str> = headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok()).collect();
-    let open = text::takes_open_metrics(&accept.join(","));
-    respond_blocking(sources, move |sources| {
-        let open_metrics = crate::encode(&sources.registry);
-        let (kind, body) = match open {
-            true => (text::OPEN_METRICS, open_metrics),
-            false => (text::PROMETHEUS, text::from_open_metrics(&open_metrics)),
-        };
-        ([(header::CONTENT_TYPE, kind), (header::VARY, "accept")], body).into_response()
-    })
-    .await
+    respond_blocking(sources, move |sources| metrics_page(&sources.registry, &headers)).await
 }
 
 fn refuse_web_page() -> Response {

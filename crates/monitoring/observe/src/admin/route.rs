@@ -3,15 +3,16 @@
 use std::fmt;
 use std::sync::Arc;
 
-use axum::http::StatusCode;
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Json, Response};
 use serde_json::Value;
 
 use super::error::error;
+use crate::metrics::{Readings, Registry, encode, text};
 
-type Handler = dyn Fn(&Query) -> Result<Value, RouteError> + Send + Sync;
+type Handler = dyn Fn(&Query, &HeaderMap) -> Result<Response, RouteError> + Send + Sync;
 
-/// A route that returns JSON. The admin token protects it, and its handler runs on a blocking thread.
+/// A route that returns JSON or metrics. The admin token protects it, and its handler runs on a blocking thread.
 #[derive(Clone)]
 pub struct Route {
     pub(super) path: &'static str,
@@ -40,7 +41,23 @@ impl Route {
         path: &'static str,
         handler: impl Fn(&Query) -> Result<Value, RouteError> + Send + Sync + 'static,
     ) -> Self {
-        Self { path, handler: Arc::new(handler), is_open: false, is_action: false }
+        Self::new(path, Arc::new(move |query, _| Ok(Json(handler(query)?).into_response())))
+    }
+
+    /// A further page of metrics, below `/metrics/`. For each request, `fill` adds the metrics to an empty page.
+    pub fn metrics(path: &'static str, fill: impl Fn(&Readings) + Send + Sync + 'static) -> Self {
+        Self::new(
+            path,
+            Arc::new(move |_, headers| {
+                let mut registry = Registry::default();
+                fill(&Readings::new(&mut registry));
+                Ok(metrics_page(&registry, headers))
+            }),
+        )
+    }
+
+    fn new(path: &'static str, handler: Arc<Handler>) -> Self {
+        Self { path, handler, is_open: false, is_action: false }
     }
 
     /// An action takes `POST` instead of `GET`. Its path must be below `/api/v1/drain/`, which is protected like a drain.
@@ -55,13 +72,24 @@ impl Route {
         Self { is_open, ..self }
     }
 
-    pub(super) fn respond(&self, query: Option<String>) -> Response {
-        match (self.handler)(&Query(query.unwrap_or_default())) {
-            Ok(value) => Json(value).into_response(),
+    pub(super) fn respond(&self, query: Option<String>, headers: &HeaderMap) -> Response {
+        match (self.handler)(&Query(query.unwrap_or_default()), headers) {
+            Ok(response) => response,
             Err(RouteError::BadRequest(text)) => error(StatusCode::BAD_REQUEST, &text, Value::Null),
             Err(RouteError::Unavailable(text)) => error(StatusCode::SERVICE_UNAVAILABLE, &text, Value::Null),
         }
     }
+}
+
+/// The metrics of a registry, in the format that the request prefers.
+pub(super) fn metrics_page(registry: &Registry, headers: &HeaderMap) -> Response {
+    let accept: Vec<&str> = headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok()).collect();
+    let open_metrics = encode(registry);
+    let (kind, body) = match text::takes_open_metrics(&accept.join(",")) {
+        true => (text::OPEN_METRICS, open_metrics),
+        false => (text::PROMETHEUS, text::from_open_metrics(&open_metrics)),
+    };
+    ([(header::CONTENT_TYPE, kind), (header::VARY, "accept")], body).into_response()
 }
 
 impl Query {
