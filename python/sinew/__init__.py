@@ -12,6 +12,7 @@ from ._codec import Json
 from ._feeds import Demand, Feed, Subscription
 from ._message import Message
 from ._node import Node
+from ._open_call import OpenCall
 from ._services import Announcement, Serving
 from ._views import PresenceView, RetainedView, View
 from .errors import (
@@ -30,6 +31,7 @@ from .errors import (
     NoProvider,
     NotFound,
     Overloaded,
+    ProviderLost,
     Retry,
     TimedOut,
     UnknownOutcome,
@@ -41,6 +43,7 @@ if _typing.TYPE_CHECKING:
     from ._attempt import Attempt
     from ._lock import Lock
     from ._objects import Objects
+    from ._procedures import Procedure, StreamProcedure
     from ._request import Request
     from ._runner import Runner
     from ._streams import Bucket, DeadLetters, Job, Queue, Receipt, Stream
@@ -48,11 +51,13 @@ if _typing.TYPE_CHECKING:
     from .options import Attention, Cache
     from .records import (
         Answer,
+        AnsweredBy,
         CaughtUp,
         Closed,
         Connection,
         ConnectionEvent,
         ConsumerInfo,
+        Description,
         Entry,
         Event,
         Found,
@@ -91,6 +96,7 @@ __all__ = [
     "ServiceChange", "ServicesReport", "Serving", "Settled", "Stale", "Stored", "StoredMessage", "Stream", "StreamInfo",
     "Subscription", "TimedOut", "TopicInfo", "Transaction", "UnknownOutcome", "View", "ViewChange", "WrongRevision",
     "blocking", "connect", "embedded",
+    "AnsweredBy", "Description", "OpenCall", "Procedure", "ProviderLost", "StreamProcedure",
 ]  # fmt: skip
 
 if not _typing.TYPE_CHECKING:
@@ -98,6 +104,8 @@ if not _typing.TYPE_CHECKING:
     _HOMES = {
         "Lock": "_lock",
         "Objects": "_objects",
+        "Procedure": "_procedures",
+        "StreamProcedure": "_procedures",
         "Request": "_request",
         "Attempt": "_attempt",
         "Runner": "_runner",

@@ -3,11 +3,21 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import math
 import os
 import re
 import sys
-from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Callable, Iterable, Mapping, Sequence
+from collections.abc import (
+    AsyncGenerator,
+    AsyncIterable,
+    AsyncIterator,
+    Callable,
+    Collection,
+    Iterable,
+    Mapping,
+    Sequence,
+)
 from typing import TYPE_CHECKING, Any, TypeVar, Unpack, overload
 
 from . import _codec, _marks, _native, _node, _session
@@ -18,18 +28,23 @@ from ._kinds import Kind, Result
 from ._lazy import Module, exports
 from ._log import log
 from ._node import Node
+from ._open_call import OpenCall
 from ._services import Announcement, Serving
 from ._session import Session
 from ._termination import Termination
-from ._trace import OPENTELEMETRY, current, handled, traced
+from ._trace import MAX_CALL_HEADER_BYTES, OPENTELEMETRY, current, handled, traced
 from ._views import PresenceView, RetainedView
 from ._waiting import ASYNCIO, Closing, Opening, Style, opens
 from .errors import ConnectError, Error, InvalidArgument, TimedOut, UnknownOutcome
 
 if TYPE_CHECKING:
-    from . import _hooks, _lock, _objects, _rows, _streams, _transaction, records
+    import json
+
+    from . import _handlers, _hooks, _lock, _objects, _rows, _streams, _transaction, records
     from . import options as _options
 else:
+    json = Module("json")
+    _handlers = Module("._handlers")
     _hooks = Module("._hooks")
     _lock = Module("._lock")
     _objects = Module("._objects")
@@ -49,6 +64,8 @@ C = TypeVar("C", bound="_hooks.CallHook")
 # The variable with the address of the node that the fixture `sinew_client` has started.
 TEST_SERVER = "_SINEW_TEST_SERVER"
 
+_UNSENT = "%s: an item was taken from the source and not sent; send with open() to keep such items"
+
 _DEFAULTS = {"close_timeout": 5.0, "send_timeout": 20.0}
 
 
@@ -63,9 +80,16 @@ def _reader(kind: Any) -> _marks.Decode | None:
     return None if kind is not str and kind is records.Reply else _codec.decoder(kind)
 
 
-def _read(decode: _marks.Decode | None, body: bytes, mark: _marks.Mark, headers: _marks.RawHeaders = ()) -> Any:
+def _read(
+    decode: _marks.Decode | None,
+    body: bytes,
+    mark: _marks.Mark,
+    headers: _marks.RawHeaders = (),
+    answerer: tuple[str, int, str | None] | None = None,
+) -> Any:
     if decode is None:
-        return records.Reply(body, _marks.text_headers(headers), _received=(body, mark))
+        answered_by = records.AnsweredBy(*answerer) if answerer else None
+        return records.Reply(body, _marks.text_headers(headers), answered_by=answered_by, _received=(body, mark))
     try:
         return decode(body, mark)
     except ValueError as problem:
@@ -218,9 +242,10 @@ class Client(Closing):
             async with self._calling(name, options) as hooked:
                 return await self._call(name, argument, result, hooked, asks_subscribers=False)
         if result is bytes:
-            call = _native.call(self._native, name, *_codec.pack(argument, traced(options)), False)
-            return (await self._run(call))[0]  # type: ignore[return-value]
-        return await self._call(name, argument, result, traced(options), asks_subscribers=False)
+            body, marked = _codec.pack(argument, traced(options, MAX_CALL_HEADER_BYTES))
+            call = _native.call(self._native, name, body, marked, False, False)
+            return (await self._run(call))[0]  # type: ignore[no-any-return]
+        return await self._call(name, argument, result, traced(options, MAX_CALL_HEADER_BYTES), asks_subscribers=False)
 
     async def request(
         self,
@@ -234,25 +259,25 @@ class Client(Closing):
         if self._call_hooks:
             async with self._calling(name, options) as hooked:
                 return await self._call(name, argument, result, hooked, asks_subscribers=True)
-        return await self._call(name, argument, result, traced(options), asks_subscribers=True)
+        return await self._call(name, argument, result, traced(options, MAX_CALL_HEADER_BYTES), asks_subscribers=True)
 
     @contextlib.asynccontextmanager
     async def _calling(self, name: str, options: _options.CallOptions) -> AsyncIterator[Mapping[str, Any]]:
         """Runs the hooks around a call, and gives its options. The trace comes last: a hook may start a span."""
         if not self._call_hooks:
-            yield traced(options)
+            yield traced(options, MAX_CALL_HEADER_BYTES)
             return
 
         headers = dict(options.get("headers") or {})
         async with _hooks.around(self._call_hooks, self._session.style is ASYNCIO, name, headers):
-            yield traced({**options, "headers": headers})
+            yield traced({**options, "headers": headers}, MAX_CALL_HEADER_BYTES)
 
     async def _call(
         self, name: str, argument: object, kind: Kind[Result], options: Mapping[str, Any], asks_subscribers: bool
     ) -> Result:
         decode = _reader(kind)
-        reply = await self._run(_native.call(self._native, name, *_codec.pack(argument, options), asks_subscribers))
-        result: Any = _read(decode, *reply)
+        call = _native.call(self._native, name, *_codec.pack(argument, options), asks_subscribers, decode is None)
+        result: Any = _read(decode, *await self._run(call))
         return result  # type: ignore[no-any-return]
 
     async def call_stream(
@@ -266,10 +291,24 @@ class Client(Closing):
         """Sends one argument, and yields the answers. Closing the generator cancels the call."""
         decode = _reader(result)
         async with self._calling(name, options) as hooked:
-            answers, _ = await self._run(_native.open_call(self._native, name, *_codec.pack(argument, hooked), False))
+            opening = _native.open_call(self._native, name, *_codec.pack(argument, hooked), False, decode is None)
+            answers, _ = await self._run(opening)
             with contextlib.closing(answers):
                 while (answer := await self._run(answers.next())) is not None:
                     yield _read(decode, *answer)
+
+    def open(
+        self, name: str, *, result: Kind[Result] = BYTES, **options: Unpack[_options.CallOptions]
+    ) -> Opening[OpenCall[Result]]:
+        """Opens a call with a stream in each direction. Unlike with `exchange`, the program sends each item itself."""
+        return Opening(self._open(name, result, options))
+
+    async def _open(self, name: str, result: Kind[Result], options: _options.CallOptions) -> OpenCall[Result]:
+        decode = _reader(result)
+        async with contextlib.AsyncExitStack() as hooks:
+            hooked = await hooks.enter_async_context(self._calling(name, options))
+            ends = await self._run(_native.open_call(self._native, name, None, hooked, False, decode is None))
+            return OpenCall(self._session, name, ends, functools.partial(_read, decode), hooks.pop_all())
 
     async def exchange(
         self,
@@ -279,11 +318,15 @@ class Client(Closing):
         result: Kind[Result] = BYTES,
         **options: Unpack[_options.CallOptions],
     ) -> AsyncGenerator[Result, None]:
-        """Sends items and yields answers at the same time. An exception in `items` cancels the call."""
+        """Sends items and yields answers at the same time. An exception in `items` cancels the call.
+
+        If the call ends after an item was taken from an iterator and before it was sent, a warning is logged. To keep
+        such an item, use `open`.
+        """
         decode = _reader(result)
         async with (
             self._calling(name, options) as hooked,
-            contextlib.aclosing(self._exchange(name, items, hooked, needs_answer=False)) as answers,
+            contextlib.aclosing(self._exchange(name, items, hooked, False, decode is None)) as answers,
         ):
             async for answer in answers:
                 yield _read(decode, *answer)
@@ -294,15 +337,17 @@ class Client(Closing):
         items: Iterable[object] | AsyncIterable[object],
         options: Mapping[str, Any],
         needs_answer: bool,
-    ) -> AsyncGenerator[tuple[bytes, _marks.Mark], None]:
+        is_detailed: bool,
+    ) -> AsyncGenerator[tuple[Any, ...], None]:
         if isinstance(items, str | bytes):
             raise TypeError("items must be an iterable of payloads, not one payload")
-        answers, sender = await self._run(_native.open_call(self._native, name, None, options, needs_answer))
+        opening = _native.open_call(self._native, name, None, options, needs_answer, is_detailed)
+        answers, sender = await self._run(opening)
         failures: list[Exception] = []
 
         async def send_all() -> None:
             try:
-                await self._send_items(sender, items)
+                await self._send_items(name, sender, items)
             except Exception as failure:
                 failures.append(failure)
                 answers.close()
@@ -317,14 +362,25 @@ class Client(Closing):
         if failures:
             raise failures[0]
 
-    async def _send_items(self, sender: _native.Sender, items: Iterable[object] | AsyncIterable[object]) -> None:
+    async def _send_items(
+        self, name: str, sender: _native.Sender, items: Iterable[object] | AsyncIterable[object]
+    ) -> None:
+        async def send(item: object) -> bool:
+            is_sent = False
+            try:
+                return (is_sent := await self._run(sender.send(*_codec.encode(item))))
+            finally:
+                # Nothing stops a thread that waits in the source, so this may be long after the call has ended.
+                if not is_sent and not isinstance(items, Collection):
+                    log.warning(_UNSENT, name)
+
         if isinstance(items, AsyncIterable):
             async for item in items:
-                if not await self._run(sender.send(*_codec.encode(item))):
+                if not await send(item):
                     return
         else:
             for item in items:
-                if not await self._run(sender.send(*_codec.encode(item))):
+                if not await send(item):
                     return
         await self._run(sender.finish())
 
@@ -339,7 +395,8 @@ class Client(Closing):
         """Sends items, and returns the one result."""
         decode = _reader(result)
         async with self._calling(name, options) as hooked:
-            async for answer in self._exchange(name, items, hooked, needs_answer=True):
+            # The provider is rightly silent until it has read all items.
+            async for answer in self._exchange(name, items, {**hooked, "idle_timeout": None}, True, decode is None):
                 last = answer
             value: Result = _read(decode, *last)
         return value
@@ -367,6 +424,12 @@ class Client(Closing):
                         outcome = error
                     failure = outcome if isinstance(outcome, Error) else None
                     yield records.Answer(node, provider, failure, outcome, instance)
+
+    async def describe(self, name: str, timeout: _options.Time = 5.0) -> records.Description:
+        """What a procedure does, takes and returns. It asks the provider with the highest weight, even a busy one."""
+        about, version, host, encoded = await self._run(_native.describe(self._native, name, timeout))
+        schemas = map(json.loads(encoded).get, ("argument", "result", "input_item", "output_item"))
+        return records.Description(about, version, host, *schemas)
 
     def wrap_calls(self, hook: C) -> C:
         """Wraps all later calls of this client in `hook(name, headers)`, a generator that yields once.
@@ -399,7 +462,8 @@ class Client(Closing):
         """Serves a procedure, as a decorator or with `await client.serve(name, handler)`, which waits for the node.
 
         The handler's annotations say how to read the argument. A generator answers with a stream, and a parameter
-        annotated as an iterator receives one. A plain `def` runs in a thread.
+        annotated as an iterator receives one. A plain `def` runs in a thread. With `batch`, the handler takes a list
+        of arguments and returns a list of results, in which an exception fails its own call.
         """
         if handler is not None:
             return Opening(self._serve(name, handler, options))
@@ -410,8 +474,14 @@ class Client(Closing):
 
         return decorate
 
-    async def _serve(self, name: str, handler: Callable[..., Any], options: _options.ServeOptions) -> Serving:
-        return await Serving(self._session, name, handler, options)._open()
+    async def _serve(
+        self,
+        name: str,
+        handler: Callable[..., Any],
+        options: _options.ServeOptions,
+        declared: _handlers.Declared | None = None,
+    ) -> Serving:
+        return await Serving(self._session, name, handler, options, declared)._open()
 
     @opens
     async def announce(self, name: str, **options: Unpack[_options.AnnounceOptions]) -> Announcement:

@@ -26,7 +26,7 @@ T = TypeVar("T")
 _SHORTAGE_PAUSE_SECONDS = 0.1
 
 
-async def until_ended(call: _native.Call | _native.Attempt, work: Awaitable[T]) -> T:
+async def until_ended(call: _native.Call | _native.Batch | _native.Attempt, work: Awaitable[T]) -> T:
     """Cancels the current task if the caller gives up or the deadline passes."""
     task = asyncio.current_task()
     assert task is not None
@@ -37,7 +37,7 @@ async def until_ended(call: _native.Call | _native.Attempt, work: Awaitable[T]) 
         stop_watching()
 
 
-def await_in(loop: asyncio.AbstractEventLoop | None, call: _native.Call, work: Awaitable[T]) -> T:
+def await_in(loop: asyncio.AbstractEventLoop | None, call: _native.Call | _native.Batch, work: Awaitable[T]) -> T:
     """Blocks this thread while the loop does the work, or without one a new loop. Cancels it as `until_ended` does."""
     if loop is None:
         return asyncio.run(until_ended(call, work))

@@ -9,7 +9,7 @@ import inspect
 import json
 import time
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
-from typing import TYPE_CHECKING, Any, TypeAlias, get_args, get_origin
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias, get_args, get_origin
 
 from . import _codec, _marks, _native, _schema, _trace
 from ._executing import await_in
@@ -33,6 +33,22 @@ _UNTYPED = inspect.Parameter.empty
 _STREAMS = (abc.AsyncIterator, abc.AsyncIterable, abc.AsyncGenerator, abc.Iterator, abc.Iterable, abc.Generator)
 
 _Answer: TypeAlias = tuple[bytes, _marks.Mark] | tuple[bytes, _marks.Mark, Mapping[str, str]]
+
+
+class Declared(NamedTuple):
+    """The types of a declared procedure, which take the place of its handler's annotations."""
+
+    argument: Any
+    request: Any
+    """For a second parameter without a default."""
+    returns: Any
+
+    def applied_to(self, signature: inspect.Signature) -> inspect.Signature:
+        parameters = list(signature.parameters.values())
+        for place, (parameter, kind) in enumerate(zip(parameters, (self.argument, self.request), strict=False)):
+            if place == 0 or parameter.default is parameter.empty:
+                parameters[place] = parameter.replace(annotation=kind)
+        return signature.replace(parameters=parameters, return_annotation=self.returns)
 
 
 def _request(call: _native.Call) -> Request:
@@ -63,7 +79,12 @@ def _is_pending(result: type) -> bool:
 
 class Handler:
     def __init__(
-        self, name: str, function: Callable[..., Any], hooks: list[Hook], loop: asyncio.AbstractEventLoop | None
+        self,
+        name: str,
+        function: Callable[..., Any],
+        hooks: list[Hook],
+        loop: asyncio.AbstractEventLoop | None,
+        declared: Declared | None = None,
     ) -> None:
         """`loop` awaits what a plain `def` returns, such as a decorator around an `async def`."""
         self._name, self._function, self._hooks, self._loop = name, function, hooks, loop
@@ -76,17 +97,30 @@ class Handler:
         # The annotations are those of the function inside the decorators.
         inner = inspect.unwrap(function)
         self._reads_async = self.is_async or _is_async(inner)
-        self.streams = yields = _yields(function) or _yields(inner)
+        yields = _yields(function) or _yields(inner) if declared is None else _is_stream(declared.returns)
+        self.streams = yields
         try:
             signature = inspect.signature(function, eval_str=True)
         except ValueError:  # Some built-in functions have none.
             signature = inspect.signature(lambda argument: None)
+        signature = self._of_one_call(declared.applied_to(signature) if declared else signature)
         # The annotations, by their keys in the procedure's schema.
         self._kinds: dict[str, Any] = {}
         self._arguments = self._readers(signature)
         returns = _item_kind(signature.return_annotation) if yields else signature.return_annotation
         self._encode = _codec.encoder(bytes if returns is _UNTYPED else returns)
         self._kinds["output_item" if yields else "result"] = returns
+
+    def _of_one_call(self, signature: inspect.Signature) -> inspect.Signature:
+        """What the handler takes and returns for one call."""
+        return signature
+
+    def docstring(self) -> str:
+        function = self._function
+        while isinstance(function, functools.partial):
+            function = function.func
+        text = function.__doc__
+        return inspect.cleandoc(text).encode(errors="replace").decode() if isinstance(text, str) else ""
 
     def schema(self) -> str:
         """The JSON Schemas of what the handler takes and returns. A part that cannot be described is left out."""
@@ -201,14 +235,17 @@ class Handler:
         call.fail(error.code, hidden[1].encode() if hidden else error.body)
 
     def _fail(self, call: _native.Call, error: Exception) -> None:
-        """Logs an exception that the handler has not chosen to send, and tells the caller what it may know."""
+        call.fail(_RAISED, self._report(call, error))
+
+    def _report(self, call: _native.Call, error: Exception) -> bytes:
+        """Logs an exception that the handler has not chosen to send, and gives what the caller may know."""
         reference, text = call.failure_reference() or (None, f"{type(error).__name__}: {error}")
 
         # After the end of a call, its streams fail as a matter of course.
         if not ((self.streams or call.wants_items()) and call.has_ended()):
             under = f" (reference {reference})" if reference else ""
             log.error("the handler of %s raised an exception%s", self._name, under, exc_info=error)
-        call.fail(_RAISED, text.encode(errors="replace"))
+        return text.encode(errors="replace")
 
     async def _send_all(self, call: _native.Call, items: Any, style: Style) -> None:
         if not call.wants_items():

@@ -21,16 +21,18 @@ if TYPE_CHECKING:
     import asyncio
     import inspect
 
-    from . import _executing, _handlers
+    from . import _batches, _executing, _handlers
     from . import options as _options
 else:
     asyncio = Module("asyncio")
     inspect = Module("inspect")
+    _batches = Module("._batches")
     _executing = Module("._executing")
     _handlers = Module("._handlers")
     _options = Module(".options")
 
 _DEFAULT_CONCURRENCY = 64
+_MAX_BATCH = 1024
 
 
 class Announcement(Closing):
@@ -102,20 +104,34 @@ class Serving(Announcement):
     _has_handlers = True
 
     def __init__(
-        self, session: Session, name: str, function: Callable[..., Any], options: _options.ServeOptions
+        self,
+        session: Session,
+        name: str,
+        function: Callable[..., Any],
+        options: _options.ServeOptions,
+        declared: _handlers.Declared | None = None,
     ) -> None:
         loop = asyncio._get_running_loop() if session.style is ASYNCIO else None
-        self._handler = _handlers.Handler(name, function, session.handler_hooks, loop)
-        if self._handler.is_async and session.style is not ASYNCIO:
+        size = _batch_size(options)
+        kind = _handlers.Handler if size is None else _batches.BatchHandler
+        self._handler = kind(name, function, session.handler_hooks, loop, declared)
+        self._execute: Callable[[Any], Coroutine[Any, Any, None]] = (
+            self._handler.execute_batch if isinstance(self._handler, _batches.BatchHandler) else self._handler.execute
+        )
+        if self._handler.is_async and session.style is not ASYNCIO and session.handler_loop is None:
             raise TypeError(f"the handler of {name} is `async def`, which needs the client of sinew.connect")
 
         self._code: types.CodeType | None = getattr(inspect.unwrap(function), "__code__", None)
         self._module = getattr(function, "__module__", None)
         in_threads = not self._handler.is_async
-        self._calls, self._announcing = _native.serve(
-            session.native, name, self._handler.streams, in_threads, self._handler.schema(), options
+        told = self._handler.docstring(), self._handler.schema()
+        rest = {key: value for key, value in options.items() if key != "batch"}
+        self._calls, self._announcing = (
+            _native.serve(session.native, name, self._handler.streams, in_threads, told, rest)
+            if size is None
+            else _native.serve_batches(session.native, name, size, in_threads, told, rest)
         )
-        self._max_threads = options.get("concurrency") or _DEFAULT_CONCURRENCY
+        self._max_threads = options.get("concurrency") or (_DEFAULT_CONCURRENCY if size is None else 1)
         super().__init__(session, name, None)
         self._replace_earlier()
 
@@ -183,10 +199,12 @@ class Serving(Announcement):
         self._abandon()
 
     def _execute_calls(self) -> None:
-        if self._handler.is_async:
-            _trace.outside().run(start_task, self._read())
+        if not self._handler.is_async:
+            _executing.Threads(self.name, side_by_side(self._calls), self._execute, self._max_threads).add()
+        elif (loop := self._session.handler_loop) is not None:
+            loop().call_soon_threadsafe(start_task, self._read(), context=_trace.outside())
         else:
-            _executing.Threads(self.name, side_by_side(self._calls), self._handler.execute, self._max_threads).add()
+            _trace.outside().run(start_task, self._read())
 
     def _abandon(self) -> None:
         super()._abandon()
@@ -194,7 +212,7 @@ class Serving(Announcement):
 
     async def _read(self) -> None:
         """Executes calls one after another in this task. The first that has to wait keeps the task for itself."""
-        calls, execute = self._calls, self._handler.execute
+        calls, execute = self._calls, self._execute
         try:
             for count in itertools.count(1):
                 if not count % TURN:
@@ -216,8 +234,22 @@ class Serving(Announcement):
         start_task(self._read())
         await _executing.until_ended(call, _resume(steps, awaited, context))
 
-    async def _execute_in_task(self, call: _native.Call) -> None:
-        await _executing.until_ended(call, self._handler.execute(call))
+    async def _execute_in_task(self, call: _native.Call | _native.Batch) -> None:
+        await _executing.until_ended(call, self._execute(call))
+
+
+def _batch_size(options: _options.ServeOptions) -> int | None:
+    size = options.get("batch")
+    if size is None and options.get("batch_wait") is not None:
+        raise TypeError("batch_wait needs batch, the most calls in a batch")
+    if size is None:
+        return None
+
+    if isinstance(size, bool) or not 1 <= size <= _MAX_BATCH:
+        raise InvalidArgument(f"batch: the most calls in a batch are from 1 to {_MAX_BATCH}, not {size}")
+    if options.get("endless") or options.get("accept_late"):
+        raise TypeError("a handler of batches takes no endless streams")
+    return size
 
 
 @types.coroutine

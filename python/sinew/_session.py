@@ -18,6 +18,8 @@ from ._waiting import Style, block
 from .errors import ConnectError, Error
 
 if TYPE_CHECKING:
+    import asyncio
+
     from . import _exit_code, _hooks
     from . import options as _options
 else:
@@ -62,6 +64,8 @@ class Session:
         self.refusal: BaseException | None = None
         self.on_refusal: set[Callable[[], None]] = set()
         self.handler_hooks: list[_hooks.Hook] = []
+        self.handler_loop: Callable[[], asyncio.AbstractEventLoop] | None = None
+        """Gives a blocking client an event loop for `async def` handlers. Only the fixture for pytest sets it."""
         self.is_closed = False
         sessions.add(self)
 

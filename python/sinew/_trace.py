@@ -26,6 +26,10 @@ _VALID_PARENT = r"(?!ff)[0-9a-f]{2}-(?!0{32})[0-9a-f]{32}-(?!0{16})[0-9a-f]{16}-
 _TRACE_ID, _SPAN_ID, _FLAGS = slice(3, 35), slice(36, 52), slice(53, 55)
 # The standard asks for no more. A caller could otherwise leave a handler no room for the headers of its own calls.
 _MAX_STATE_BYTES = 512
+MAX_CALL_HEADER_BYTES, _MAX_MESSAGE_HEADER_BYTES = 4 << 10, 32 << 10
+_BYTES_PER_HEADER = 3
+# For the header of the payload's mark, and the key of the version's header, which are added later.
+_RESERVED_BYTES = 40
 
 _handled: contextvars.ContextVar[Trace | None] = contextvars.ContextVar("sinew.trace", default=None)
 
@@ -53,8 +57,11 @@ def current() -> Trace | None:
     return handled()
 
 
-def traced(options: Mapping[str, Any]) -> Mapping[str, Any]:
-    """The options of a call, message or job with the current trace, unless they name another."""
+def traced(options: Mapping[str, Any], limit: int = _MAX_MESSAGE_HEADER_BYTES) -> Mapping[str, Any]:
+    """The options of a call, message or job with the current trace, unless they name another.
+
+    A trace must not make an operation fail, so it is left out if the headers would exceed `limit` bytes.
+    """
     if (trace := current()) is None:
         return options
 
@@ -62,7 +69,15 @@ def traced(options: Mapping[str, Any]) -> Mapping[str, Any]:
     of_parent = getattr(options.get("parent"), "headers", {}).get(_PARENT)
     if _PARENT in headers or (of_parent and of_parent[_TRACE_ID] != trace[_PARENT][_TRACE_ID]):
         return options
-    return {**options, "headers": {**trace, **headers}}
+
+    joined = {**trace, **headers}
+    return options if headers and _size(joined, options.get("version")) > limit else {**options, "headers": joined}
+
+
+def _size(headers: Mapping[str, Any], version: object) -> int:
+    texts = [part for part in (*headers, *headers.values(), version) if isinstance(part, str | bytes)]
+    size = sum(len(text.encode(errors="replace") if isinstance(text, str) else text) for text in texts)
+    return size + _BYTES_PER_HEADER * len(headers) + _RESERVED_BYTES
 
 
 def received(headers: RawHeaders) -> Trace | None:

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, TypeVar, Unpack, overload
+from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar, Unpack, overload
 
-from . import _client, _feeds, _services, _views
+from . import _client, _feeds, _open_call, _services, _views
 from ._codec import BYTES, NOTHING
 from ._kinds import Kind, Result
 from ._lazy import Module, exports
@@ -34,7 +34,7 @@ else:
 __all__ = [
     "Announcement", "Bucket", "Client", "DeadLetters", "Demand", "Feed", "Job", "Lock", "Objects", "PresenceView",
     "Queue", "Receipt", "RetainedView", "Runner", "Serving", "Stream", "Subscription", "Transaction", "View", "connect",
-    "embedded",
+    "embedded", "OpenCall",
 ]  # fmt: skip
 
 T = TypeVar("T")
@@ -97,6 +97,19 @@ class Serving(Announcement):
     __doc__ = _services.Serving.__doc__
 
     set_health = _same(_services.Serving.set_health)
+
+
+class OpenCall(_Closing[_open_call.OpenCall[Result]], Generic[Result]):
+    __doc__ = _open_call.OpenCall.__doc__
+
+    send = _blocks(_open_call.OpenCall.send)
+    finish = _blocks(_open_call.OpenCall.finish)
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> Result:
+        return next(_iterate(self._inner))
 
 
 class View(_Closing[_views.View[T]]):
@@ -205,6 +218,7 @@ class Client(_Closing[_client.Client]):
     lock = _opens(_client.Client.lock, lambda inner: _blocking_store.Lock(inner))
     streams = _blocks(_client.Client.streams)
     wait_closed = _blocks(_client.Client.wait_closed)
+    describe = _blocks(_client.Client.describe)
     wrap_calls = _same(_client.Client.wrap_calls)
     wrap_handlers = _same(_client.Client.wrap_handlers)
 
@@ -252,6 +266,12 @@ class Client(_Closing[_client.Client]):
     ) -> Generator[Result, None, None]:
         """Like `sinew.Client.call_stream`."""
         return _iterate(self._inner.call_stream(name, argument, result=result, **options))
+
+    def open(
+        self, name: str, *, result: Kind[Result] = BYTES, **options: Unpack[_options.CallOptions]
+    ) -> OpenCall[Result]:
+        """Like `sinew.Client.open`."""
+        return OpenCall(finish(self._inner._open(name, result, options)))
 
     def exchange(
         self,

@@ -54,6 +54,12 @@ class NoProvider(NotFound):
     """Nobody serves the procedure. A call with `patient=True` waits for a provider."""
 
 
+class ProviderLost(Error):
+    """The provider, or the link to it, was lost before the call had its answer."""
+
+    executed = "maybe"
+
+
 class Overloaded(Error):
     """The queues of all providers are full."""
 

@@ -161,6 +161,8 @@ class SubscribeOptions(TypedDict, total=False):
 class CallOptions(TypedDict, total=False):
     timeout: Time | None
     """For the whole call, streams included. Default 10 s."""
+    idle_timeout: Time | None
+    """For a stream of answers: raises `TimedOut` when the wait for one item, even the first, takes this long."""
     headers: Headers | None
     idempotent: bool
     """Retries even a call that may have been executed."""
@@ -178,7 +180,7 @@ class CallOptions(TypedDict, total=False):
     window: int | None
     """The most bytes of answers in transit or unread."""
     endless: bool
-    """For `call_stream`, `exchange` and `upload`: the timeout covers only the opening. The provider must allow it."""
+    """For calls with a stream: the timeout covers only the opening. The provider must allow it."""
     instance: Instance | None
     """Calls only this result of `lookup`."""
     version: str | None
@@ -200,13 +202,13 @@ class AnnounceOptions(ServiceOptions, total=False):
     """The node adds the name of this client's login, which views of presence show, and which no client can forge."""
 
 
-class ServeOptions(ServiceOptions, total=False):
+class HandlerOptions(ServiceOptions, total=False):
     version: str | None
     """The metadata `version`, which callers can ask for and the metrics show."""
     weight: int | None
     """Its share of the calls, relative to the other providers: from 0 to 10,000. Default 100."""
     concurrency: int | None
-    """Calls that run at once, from 1 to 1,024. Default 64."""
+    """Calls that run at once, from 1 to 1,024. Default 64. With `batch` it counts batches, and the default is 1."""
     idempotent: bool
     """A call may be executed twice without harm, so nodes retry it."""
     cache: Cache | None
@@ -214,6 +216,13 @@ class ServeOptions(ServiceOptions, total=False):
     """Accepts streams without a deadline from callers who ask for that."""
     accept_late: bool
     """Like `endless`, but the handler decides about each such stream with `Request.accept` or `Request.decline`."""
+
+
+class ServeOptions(HandlerOptions, total=False):
+    batch: int | None
+    """The handler gets a list with the arguments of up to this many waiting calls, and returns a list of results."""
+    batch_wait: Time | None
+    """How long the first call of a batch that is not full waits for more. Default 0."""
 
 
 class StreamOptions(TypedDict, total=False):

@@ -109,11 +109,36 @@ class Settled:
 
 
 @dataclass(frozen=True)
+class AnsweredBy:
+    """The instance that has answered a call. `provider` and `instance` are those of its `Instance`."""
+
+    provider: str
+    instance: int
+    version: str | None
+
+
+@dataclass(frozen=True)
+class Description:
+    """What a procedure does, takes and returns. The last four are JSON Schemas, or `None` if it states none."""
+
+    about: str | None
+    """Its `about`, or else the docstring of a Python handler."""
+    version: str | None
+    host: str | None
+    argument: dict[str, Any] | None
+    result: dict[str, Any] | None
+    input_item: dict[str, Any] | None
+    output_item: dict[str, Any] | None
+
+
+@dataclass(frozen=True)
 class Reply(Readable):
     """A result with its headers. A handler may return one, and a caller asks for it with `result=Reply`."""
 
     body: bytes
     headers: Mapping[str, str] = field(default_factory=dict)
+    answered_by: AnsweredBy | None = field(default=None, repr=False, compare=False, kw_only=True)
+    """`None` for a cached result, for the reply of a subscriber, and if the client's node is older than 0.3.0."""
     _received: tuple[bytes, _marks.Mark] | None = field(default=None, repr=False, compare=False, kw_only=True)
 
     def _encoded(self) -> tuple[bytes, _marks.Mark]:

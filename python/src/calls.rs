@@ -7,8 +7,8 @@ use bytes::Bytes;
 use futures::{StreamExt, TryFutureExt, TryStreamExt};
 use pyo3::prelude::*;
 use sinew_client::{
-    Answers, CallBuilder, CallError, CallSender, Mark, MissingNodes, PeerId, Request, SendError, ServiceInstance,
-    Strategy,
+    AnsweredBy, Answers, CallBuilder, CallError, CallSender, Mark, MissingNodes, PeerId, Request, SendError,
+    ServiceInstance, Strategy,
 };
 use tokio::sync::Mutex;
 
@@ -29,6 +29,7 @@ fn builder(client: &Client, name: &str, options: &Options<'_>) -> PyResult<CallB
     let call = client.sdk()?.calling(name).made_for(handled_call(options.py())?);
     configure(call, options, |call, option, given| match option {
         "timeout" => Ok(call.deadline(time(given)?)),
+        "idle_timeout" => Ok(call.idle_timeout(time(given)?)),
         "headers" => headers(call, given, |call, key, value| call.header(key, value)),
         "priority" => Ok(call.priority(given.extract()?)),
         "key" => Ok(call.key(data(given)?.to_vec())),
@@ -86,7 +87,12 @@ fn calling(name: &str, call: impl Future<Output = Outcome> + Send + 'static) -> 
     Operation::moved_if_long(call.map_err(move |failure| failure.calling(&name)))
 }
 
-/// Gives the result, its mark and its headers. With `asks_subscribers` it also reaches NATS and MQTT responders.
+fn answerer_row(by: &AnsweredBy) -> (String, u64, Option<String>) {
+    (by.provider.to_string(), by.instance, by.version.clone())
+}
+
+/// Gives the result and its mark, and with `is_detailed` also its headers and who has answered. With `asks_subscribers`
+/// it also reaches NATS and MQTT responders.
 #[pyfunction]
 pub(crate) fn call(
     client: &Client,
@@ -94,10 +100,15 @@ pub(crate) fn call(
     body: &[u8],
     options: &Options<'_>,
     asks_subscribers: bool,
+    is_detailed: bool,
 ) -> PyResult<Operation> {
     let (call, body) = (builder(client, name, options)?, Bytes::copy_from_slice(body));
-    let result = |reply: sinew_client::Reply| {
-        value((reply.body.clone(), marks::name(Mark::of(reply.headers())), header_list(reply.headers())))
+    let result = move |reply: sinew_client::Reply| {
+        let (body, mark) = (reply.body.clone(), marks::name(Mark::of(reply.headers())));
+        match is_detailed {
+            true => value((body, mark, header_list(reply.headers()), reply.answered_by().map(answerer_row))),
+            false => value((body, mark)),
+        }
     };
     let (sdk, procedure) = (client.sdk()?.clone(), name.to_owned());
 
@@ -124,8 +135,18 @@ pub(crate) async fn missing_nodes(client: &sinew_client::Client, name: &str) -> 
     MissingNodes(&MissingNodes::names(&missing, own)).to_string()
 }
 
-/// Gives a source of answers with their marks, and a sender of items unless `body` is the one argument. With
-/// `needs_answer`, an empty result counts as an answer if there was no other.
+/// Gives the description, the version, the host, and the schemas as JSON.
+#[pyfunction]
+pub(crate) fn describe(client: &Client, name: &str, timeout: &Bound<'_, PyAny>) -> PyResult<Operation> {
+    let (sdk, procedure, deadline) = (client.sdk()?.clone(), name.to_owned(), time(timeout)?);
+    calling(name, async move {
+        let told = sdk.describe(&procedure, deadline).await?;
+        Ok(value((told.about, told.version, told.host, serde_json::to_string(&told.schema.unwrap_or_default())?)))
+    })
+}
+
+/// Gives a source of answers, each as [`call`] gives its result, and a sender of items unless `body` is the one argument.
+/// With `needs_answer`, an empty result counts as an answer if there was no other.
 #[pyfunction]
 pub(crate) fn open_call(
     client: &Client,
@@ -133,10 +154,11 @@ pub(crate) fn open_call(
     body: Option<&[u8]>,
     options: &Options<'_>,
     needs_answer: bool,
+    is_detailed: bool,
 ) -> PyResult<Operation> {
     let (call, body) = (builder(client, name, options)?, body.map(Bytes::copy_from_slice));
     let procedure = Arc::from(name);
-    let source = move |answers| marked_answers(answers, procedure, needs_answer);
+    let source = move |answers| marked_answers(answers, procedure, needs_answer, is_detailed);
     calling(name, async move {
         let Some(body) = body else {
             let (sender, answers) = call.open().await?;
@@ -148,14 +170,18 @@ pub(crate) fn open_call(
     })
 }
 
-fn marked_answers(answers: Answers, name: Arc<str>, needs_answer: bool) -> PyResult<Source> {
+fn marked_answers(answers: Answers, name: Arc<str>, needs_answer: bool, is_detailed: bool) -> PyResult<Source> {
     Source::unfold(
-        (answers, name, needs_answer),
-        async |(mut answers, name, needs_answer): (Answers, Arc<str>, bool)| {
+        (answers, name, needs_answer, is_detailed),
+        async |(mut answers, name, needs_answer, is_detailed): (Answers, Arc<str>, bool, bool)| {
             let answer = answers.next().await.or_else(|| needs_answer.then(|| Ok(Bytes::new())));
             let mark = marks::name(answers.mark());
             let answer = answer.map(|answer| answer.map_err(|error| Failure::from(error).calling(&name)));
-            (answer.map(|answer| Ok(value((answer?, mark)))), (answers, name, false))
+            let row = answer.map(|answer| match is_detailed {
+                true => Ok(value((answer?, mark, (), answers.answered_by().map(answerer_row)))),
+                false => Ok(value((answer?, mark))),
+            });
+            (row, (answers, name, false, is_detailed))
         },
     )
 }

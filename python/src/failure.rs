@@ -73,6 +73,8 @@ impl Failure {
         match error {
             CallError::NoProvider { .. } => Self { names_procedure: true, ..failure.class("NoProvider") },
             CallError::NoPeers | CallError::NotSent(_) | CallError::Declined(_) => failure.class("NoProvider"),
+            CallError::Unknown(_) => failure.class("ProviderLost"),
+            CallError::Idle(_) => failure.class("TimedOut"),
             CallError::TooLarge { .. } => failure.class("InvalidArgument"),
             CallError::Overloaded { retry_after } => {
                 failure.class("Overloaded").with("retry_after", value(retry_after.as_secs_f64()))

@@ -4,6 +4,7 @@
 //! Python thread polls. Its waker only makes a socket readable, on which that thread or its event loop waits.
 
 mod arguments;
+mod batches;
 mod calls;
 mod client;
 mod demand;
@@ -52,7 +53,8 @@ fn command(py: Python<'_>, arguments: Vec<OsString>, python: OsString, own_argum
 mod _native {
     #[pymodule_export]
     use crate::{
-        calls::{Sender, call, gather, open_call},
+        batches::{Batch, serve_batches},
+        calls::{Sender, call, describe, gather, open_call},
         client::{Client, connect},
         command,
         demand::{Demand, follow_demand},

@@ -25,7 +25,7 @@ use crate::source::Source;
 use crate::value::{HeaderList, header_list, made, none, value};
 
 /// The highest concurrency of a procedure. Beyond it, calls wait for Python to take one.
-const MAX_WAITING: usize = 1024;
+pub(crate) const MAX_WAITING: usize = 1024;
 
 /// A context variable with the number of the call whose handler runs the current code.
 static HANDLED_CALL: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
@@ -44,22 +44,32 @@ pub(crate) fn serve(
     name: &str,
     streams: bool,
     in_threads: bool,
-    schema: &str,
+    description: (String, String),
     options: &Options<'_>,
 ) -> PyResult<(Source, Operation)> {
-    let builder = configure(client.sdk()?.serve(name), options, set)?;
-    let builder = if in_threads { builder.holds_slots() } else { builder };
-    let builder = described(builder, name, schema);
+    let builder = builder(client, name, in_threads, &description, options)?;
     let (waiting, mut taken) = mpsc::channel::<Incoming>(MAX_WAITING);
     let calls = futures::stream::poll_fn(move |cx| taken.poll_recv(cx))
         .filter(|call| std::future::ready(!call.ended.is_cancelled()))
-        .map(|call| Ok(made(|_| Ok(Call(Owned::new(Arc::new(call))?)))));
+        .map(|call| Ok(made(|_| Call::new(Arc::new(call)))));
     let handler = move |request| hand_over(request, waiting.clone());
     let announce = async move {
         let serving = if streams { builder.stream_handler(handler).await } else { builder.handler(handler).await };
         Ok(Offer::Served(serving?).into_lease())
     };
     Ok((Source::new(calls)?, Operation::new(announce)?))
+}
+
+/// The description has the handler's docstring, and its schemas as JSON.
+pub(crate) fn builder(
+    client: &Client,
+    name: &str,
+    in_threads: bool,
+    (docstring, schema): &(String, String),
+    options: &Options<'_>,
+) -> PyResult<ServeBuilder> {
+    let builder = configure(client.sdk()?.serve(name), options, set)?.default_about(docstring);
+    Ok(described(if in_threads { builder.holds_slots() } else { builder }, name, schema))
 }
 
 /// The program has not asked for a schema, so one that is too large or too deep must not keep it from serving.
@@ -77,6 +87,7 @@ fn described(builder: ServeBuilder, name: &str, schema: &str) -> ServeBuilder {
 fn set(builder: ServeBuilder, name: &str, given: &Bound<'_, PyAny>) -> PyResult<ServeBuilder> {
     match name {
         "concurrency" => Ok(builder.concurrency(given.extract()?)),
+        "batch_wait" => Ok(builder.batch_wait(time(given)?)),
         "ttl" => Ok(builder.ttl(time(given)?)),
         "about" => Ok(builder.about(given.extract::<&str>()?)),
         "version" => Ok(builder.version(given.extract::<&str>()?)),
@@ -102,24 +113,13 @@ fn set(builder: ServeBuilder, name: &str, given: &Bound<'_, PyAny>) -> PyResult<
 }
 
 /// The SDK drops this future when the call is cancelled or its deadline passes.
-async fn hand_over(mut request: Request, waiting: mpsc::Sender<Incoming>) -> Result<Response, AppError> {
-    let (answer, answered) = oneshot::channel();
-    let ended = CancellationToken::new();
-    let _ends = ended.clone().drop_guard();
-    let call = Incoming {
-        wants_items: request.wants_items(),
-        items: std::mem::take(&mut request.items).into(),
-        sender: std::mem::take(&mut request.sender).into(),
-        slot: Mutex::new(request.take_slot()),
-        request,
-        answer: Mutex::new(Some(answer)),
-        ended,
-    };
+async fn hand_over(request: Request, waiting: mpsc::Sender<Incoming>) -> Result<Response, AppError> {
+    let (call, answer) = Incoming::new(request);
     let _nobody_answers_then = waiting.send(call).await;
-    answered.await.unwrap_or_else(|_| Err(AppError::text("the handler has ended without an answer")))
+    answer.await
 }
 
-struct Incoming {
+pub(crate) struct Incoming {
     /// Without its streams, which have locks of their own.
     request: Request,
     wants_items: bool,
@@ -131,10 +131,37 @@ struct Incoming {
     ended: CancellationToken,
 }
 
+impl Incoming {
+    /// Also gives the wait for Python's answer. Python sees the call as ended when that wait is over or dropped.
+    pub(crate) fn new(mut request: Request) -> (Self, impl Future<Output = Result<Response, AppError>>) {
+        let (answer, answered) = oneshot::channel();
+        let ended = CancellationToken::new();
+        let ends = ended.clone().drop_guard();
+        let call = Self {
+            wants_items: request.wants_items(),
+            items: std::mem::take(&mut request.items).into(),
+            sender: std::mem::take(&mut request.sender).into(),
+            slot: Mutex::new(request.take_slot()),
+            request,
+            answer: Mutex::new(Some(answer)),
+            ended,
+        };
+
+        (call, async move {
+            let _ends = ends;
+            answered.await.unwrap_or_else(|_| Err(AppError::text("the handler has ended without an answer")))
+        })
+    }
+}
+
 #[pyclass(frozen, module = "sinew._native")]
 pub(crate) struct Call(Owned<Arc<Incoming>>);
 
 impl Call {
+    pub(crate) fn new(call: Arc<Incoming>) -> PyResult<Self> {
+        Owned::new(call).map(Self)
+    }
+
     pub(crate) fn request(&self) -> PyResult<&Request> {
         Ok(&self.0.get()?.request)
     }

@@ -236,13 +236,13 @@ def test_services_are_listed_watched_and_found(sinew_client):
         sinew_client.lookup("printers.hall")
 
 
-async def test_unusable_handlers_are_refused_at_once(client, sinew_client):
+async def test_unusable_handlers_are_refused_at_once(client):
     with pytest.raises(TypeError, match="one argument"):
         client.serve("add")(lambda a, b: a + b)
     with pytest.raises(sinew.InvalidArgument):
         client.serve("a b")(count)
-    with pytest.raises(TypeError, match="async def"):
-        sinew_client.serve("count", count)
+    with sinew.blocking.connect() as blocking, pytest.raises(TypeError, match="async def"):
+        blocking.serve("count", count)
 
 
 async def test_a_function_that_is_defined_again_replaces_itself(client: sinew.Client) -> None:

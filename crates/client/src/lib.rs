@@ -35,7 +35,8 @@
 //! | subscribe | [`Client::subscribe`]; [`Client::subscription`] for options; [`Subscription::messages`] to skip gap events |
 //! | store and replay messages, use keys and work queues | the module [`streams`] |
 //! | call | [`Client::call`]; [`Client::calling`] for deadlines, headers, retries and streamed bodies |
-//! | serve | [`Client::serve`] |
+//! | serve | [`Client::serve`]; [`ServeBuilder::batch_handler`] for several calls at once |
+//! | ask what a procedure takes | [`Client::describe`] |
 //! | let the compiler check both sides of a call | [`Procedure`] |
 //! | carry bytes, as TCP does | [`CallBuilder::tunnel`], [`Request::tunnel`] |
 //! | announce and find services | [`Client::announce`], [`Client::lookup`], [`Client::services`], [`Client::watch_services`] |
@@ -221,7 +222,7 @@ mod views;
 
 pub use attention::Attention;
 pub use builder::Builder;
-pub use calls::{Answers, CallBuilder, CallSender, Exchange, Gathered, GatheredAnswer, Reply};
+pub use calls::{Answers, CallBuilder, CallSender, Describable, Exchange, Gathered, GatheredAnswer, Reply};
 pub use client::Client;
 pub use config::Reconnect;
 pub use demand::Demand;
@@ -256,7 +257,7 @@ pub use sinew_topic::{NameError, Pattern};
 pub use sinew_wire::Mark;
 #[doc(hidden)]
 pub use sinew_wire::call::MissingNodes;
-pub use sinew_wire::call::Strategy;
+pub use sinew_wire::call::{AnsweredBy, Strategy};
 pub use sinew_wire::view::Presence;
 pub use sinew_wire::{
     CachePolicy, Cause, DecodeError, HeaderIter, Headers, Limit, OverQuota, PeerId, Policy, ProviderHealth, Quota,

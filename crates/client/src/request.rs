@@ -93,6 +93,7 @@ fn to_reply(message: &Message) -> Result<Reply, CallError> {
         return Ok(Reply {
             body: Bytes::copy_from_slice(payload),
             headers: Bytes::copy_from_slice(headers.as_bytes()),
+            answered_by: None,
         });
     };
     let details = headers.get(SERVICE_ERROR).filter(|_| payload.is_empty()).unwrap_or(payload);

@@ -53,6 +53,12 @@ impl Schema {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Description {
+    /// What the procedure does: its [`about`](crate::ServeBuilder::about), or else the docstring of a Python handler.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub about: Option<String>,
+    /// The instance's [version](crate::ServeBuilder::version).
+    #[serde(skip)]
+    pub version: Option<String>,
     /// The name of the machine that it runs on. A browser has none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub host: Option<String>,

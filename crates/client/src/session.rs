@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use sinew_connection::{CLOSE_TIMEOUT, End, Handler, LinkClock, clock};
 use sinew_link::Address;
 use sinew_topic::{Pattern, TopicList};
-use sinew_wire::call::CallFrame;
+use sinew_wire::call::{Answering, CallFrame};
 use sinew_wire::deliver::{DeliverHeader, Flags};
 use sinew_wire::entry::{self, EntryLimits};
 use sinew_wire::{Control, Frame, FrameKind, PeerId, Refusal, pack};
@@ -393,6 +393,10 @@ impl Handler for FrameHandler {
                 Err(End::violation("frames between nodes are not for clients"))
             }
             FrameKind::Stream => Ok(self.shared.on_stream_frame(frame)?),
+            FrameKind::Call if Answering::is_answering(frame.body) => {
+                self.shared.on_answering(Answering::decode(frame.body)?);
+                Ok(())
+            }
             FrameKind::Call => {
                 let frame = CallFrame::decode(frame.body)?;
                 self.shared.on_call_frame(self.link, &frame).map_err(End::violation)

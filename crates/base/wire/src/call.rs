@@ -3,8 +3,8 @@
 //! ```text
 //! Request  1 u8 | flags u8 | strategy u8 | priority u8 | call u64 | target u64 | caller [u8; 32] | deadline_ms u32 |
 //!          window u32 | answers u16 | name_len u16 | key_len u16 | headers_len u16 | name | key | headers | body
-//! Reply    2 u8 | status u8 | code u16 | call u64 | load u32 | retry_after_ms u32 | health u8 | reserved u8 = 0 |
-//!          headers_len u16 | headers | body
+//! Reply    2 u8 | status u8 | code u16 | call u64 | load u32 | retry_after_ms u32 | health u8 | answerer_len u8 |
+//!          headers_len u16 | answerer | headers | body
 //! Data     3 u8 | flags u8 | reserved u16 = 0 | call u64 | body
 //! Credit   4 u8 | flags u8 | reserved u16 = 0 | call u64 | bytes u32
 //! Cancel   5 u8 | reserved u8 = 0 | reserved u16 = 0 | call u64
@@ -23,8 +23,9 @@
 //! caller sends no data before that.
 //!
 //! Nodes, and clients with [`crate::Features::REPORTS`], also exchange a sixth frame, the [`Notice`], and can
-//! [send a large argument again](DataFlags::AGAIN).
+//! [send a large argument again](DataFlags::AGAIN). A seventh frame, [`Answering`], names the provider of a stream.
 
+mod answerer;
 mod gathered;
 mod missing;
 mod notice;
@@ -37,6 +38,7 @@ use crate::{
     DecodeError, FrameHeader, FrameKind, HEADER_LEN, Headers, MAX_SERVICE, Mark, PeerId, ProviderHealth, Refusal, codec,
 };
 
+pub use answerer::{AnsweredBy, Answerer, Answering};
 pub use gathered::GatheredItem;
 pub use missing::MissingNodes;
 pub use notice::Notice;
@@ -344,6 +346,8 @@ pub struct Reply<'a> {
     pub retry_after_ms: u32,
     /// The health that the instance reports.
     pub health: ProviderHealth,
+    /// Who has answered. Only the caller's node sets it, for a client with [`crate::Features::RELEASE_0_3_0`].
+    pub answerer: Answerer<'a>,
     /// Headers.
     pub headers: Headers<'a>,
     /// The result, or its last part. After a failure, an error text unless the [`Status`] defines another content.
@@ -361,7 +365,7 @@ pub struct Data<'a> {
     pub body: &'a [u8],
 }
 
-/// Any frame of a call except a [`Notice`], which has a decoder of its own.
+/// Any frame of a call except a [`Notice`] and [`Answering`], which have decoders of their own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CallFrame<'a> {
     /// Opens a call.
@@ -551,10 +555,10 @@ impl<'a> Reply<'a> {
         let load = cursor.u32()?;
         let retry_after_ms = cursor.u32()?;
         let health = ProviderHealth::try_from(cursor.u8()?)?;
-        reserved(cursor.u8()? == 0)?;
-        let headers_len = cursor.u16()?;
+        let (answerer_len, headers_len) = (cursor.u8()?, cursor.u16()?);
+        let answerer = Answerer::take(&mut cursor, answerer_len)?;
         let headers = Headers::decode_within(cursor.bytes(headers_len.into(), "headers")?, crate::MAX_SMALL_HEADERS)?;
-        Ok(Self { call, status, code, load, retry_after_ms, health, headers, body: cursor.rest() })
+        Ok(Self { call, status, code, load, retry_after_ms, health, answerer, headers, body: cursor.rest() })
     }
 
     /// A reply with only a status and an error text.
@@ -566,6 +570,7 @@ impl<'a> Reply<'a> {
             load: 0,
             retry_after_ms: 0,
             health: ProviderHealth::Good,
+            answerer: Answerer::default(),
             headers: Headers::default(),
             body: text.as_bytes(),
         }
@@ -579,8 +584,8 @@ impl<'a> Reply<'a> {
     /// Appends everything except the body, which has `body` bytes. The caller sends the body separately to avoid a
     /// copy.
     pub fn encode_head(&self, body: usize, out: &mut BytesMut) {
-        let headers = self.headers.as_bytes();
-        let head = REPLY_LEN + headers.len();
+        let (answerer, headers) = (self.answerer.as_bytes(), self.headers.as_bytes());
+        let head = REPLY_LEN + answerer.len() + headers.len();
         out.reserve(HEADER_LEN + head);
         FrameHeader { kind: FrameKind::Call, len: head + body }.encode(out);
         out.put_u8(REPLY);
@@ -590,8 +595,9 @@ impl<'a> Reply<'a> {
         out.put_u32_le(self.load);
         out.put_u32_le(self.retry_after_ms);
         out.put_u8(self.health as u8);
-        out.put_u8(0);
+        out.put_u8(answerer.len() as u8);
         out.put_u16_le(headers.len() as u16);
+        out.put_slice(answerer);
         out.put_slice(headers);
     }
 

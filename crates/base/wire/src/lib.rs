@@ -86,7 +86,7 @@ pub use peer::{ParsePeerIdError, PeerId};
 pub use procedure::{CachePolicy, Procedure, ProviderHealth, Serve};
 pub use publish_result::{PublishResult, RefusedRun};
 pub use quota::{OverQuota, Quota};
-pub use refusal::Refusal;
+pub use refusal::{Refusal, USE_AN_OBJECT};
 pub use service::{Announce, LookupOutcome, LookupReport, ServiceInstance, ServiceSummaryRow};
 pub use subscribe::{Policy, Subscribe};
 pub use timing::Timing;

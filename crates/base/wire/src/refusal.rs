@@ -2,6 +2,10 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use crate::{DecodeError, Limit, MAX_TEXT};
 
+/// The advice for an argument or a result that is too large.
+#[doc(hidden)]
+pub const USE_AN_OBJECT: &str = "store larger data as an object and pass its name";
+
 /// Why a node refuses a request or ends a link. Travels in control frames.
 ///
 /// Texts often quote the peer's input. They are truncated to [`MAX_TEXT`] bytes when sent, so that they fit a control
@@ -81,6 +85,10 @@ fn reached(limit: Limit, allowed: u64) -> String {
             "too many views or watches: the limit is {value}, and is fixed ({limit} is no setting); close some, or use \
              a wider prefix or pattern"
         ),
+        Limit::CallDeadline => {
+            format!("limit {limit} reached: at most {value}; a stream that must last longer can be endless")
+        }
+        Limit::CallBytes => format!("limit {limit} reached: at most {value}; {USE_AN_OBJECT}"),
         _ => format!("limit {limit} reached: at most {value}"),
     }
 }
@@ -103,7 +111,8 @@ mod tests {
         let text = |limit, allowed| Refusal::Limit { limit, allowed }.to_string();
         assert_eq!(text(Limit::Clients, 10_000), "limit max_clients reached: at most 10000");
         assert_eq!(text(Limit::MessageBytes, 1_024), "limit max_message_bytes reached: at most 1024 bytes");
-        assert_eq!(text(Limit::CallDeadline, 300_000), "limit max_call_deadline reached: at most 300s");
+        let deadline = "limit max_call_deadline reached: at most 300s; a stream that must last longer can be endless";
+        assert_eq!(text(Limit::CallDeadline, 300_000), deadline);
         // The same text serves for the minimum and the maximum.
         let lease = "limit lease_ttl passed: the nearest time to live that the node grants is 10s";
         assert_eq!(text(Limit::LeaseTtl, 10_000), lease);

@@ -54,6 +54,7 @@ pub struct CallBuilder {
     /// The keys of the headers that were copied from the [parent](CallBuilder::parent).
     pub(crate) inherited: Vec<&'static str>,
     pub(crate) parent_deadline: Option<Instant>,
+    pub(crate) idle_timeout: Option<Duration>,
     /// The first invalid option, reported when the call is sent.
     invalid: Option<CallError>,
 }
@@ -94,6 +95,7 @@ impl Client {
             headers: BytesMut::new(),
             inherited: Vec::new(),
             parent_deadline: None,
+            idle_timeout: None,
             invalid: None,
         }
     }
@@ -134,6 +136,15 @@ impl CallBuilder {
     #[doc(alias = "timeout")]
     pub const fn deadline(mut self, deadline: Duration) -> Self {
         self.options.deadline = Some(deadline);
+        self
+    }
+
+    /// Limits the silence in a stream of answers, apart from the [deadline](CallBuilder::deadline). If the program has
+    /// waited this long for an item, the first one included, the call is cancelled and fails with [`CallError::Idle`].
+    /// The time starts again whenever a part of a large item arrives. There is no limit by default.
+    #[doc(alias = "read_timeout", alias = "silence")]
+    pub const fn idle_timeout(mut self, limit: Duration) -> Self {
+        self.idle_timeout = Some(limit);
         self
     }
 
@@ -323,7 +334,7 @@ impl CallBuilder {
         let spec = self.spec(Flags::ITEMS_OUT, body.into())?;
         let open = spec.open_stream(&self.client).await?;
         open.send_rest(&spec.body).await;
-        Ok(Answers::new(open))
+        Ok(Answers::new(open, self.idle_timeout))
     }
 
     /// Opens a call with a stream in each direction.
@@ -336,7 +347,7 @@ impl CallBuilder {
     pub async fn open(self) -> Result<(CallSender, Answers), CallError> {
         let flags = Flags::ITEMS_IN.with(Flags::ITEMS_OUT);
         let open = self.spec(flags, Bytes::new())?.open_stream(&self.client).await?;
-        Ok((CallSender::new(Arc::clone(&open)), Answers::new(open)))
+        Ok((CallSender::new(Arc::clone(&open)), Answers::new(open, self.idle_timeout)))
     }
 
     /// Calls all providers at once ([`Strategy::All`]) and yields their answers as they arrive. The stream ends when

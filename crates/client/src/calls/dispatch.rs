@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use sinew_wire::call::{CallFrame, Data, DataFlags, Reply, Status, encode_cancel};
+use sinew_wire::call::{Answering, CallFrame, Data, DataFlags, Reply, Status, encode_cancel};
 use sinew_wire::{Limit, Refusal, encode_control};
 use tokio::time::Instant;
 
@@ -35,6 +35,13 @@ impl Shared {
             CallFrame::Cancel { call } => self.cancelled(*call),
         }
         Ok(())
+    }
+
+    /// Notes who answers a stream.
+    pub(crate) fn on_answering(&self, frame: Answering<'_>) {
+        if let Some(pipe) = self.called(frame.call) {
+            pipe.set_answered_by(frame.by.read());
+        }
     }
 
     /// Applies a limit that the connected node has announced.

@@ -3,6 +3,7 @@
 pub(crate) mod builder;
 pub(crate) mod dispatch;
 pub(crate) mod growth;
+mod idle;
 pub(crate) mod inflow;
 mod inquiry;
 pub(crate) mod open;
@@ -20,6 +21,7 @@ pub(crate) mod window;
 mod wrapped;
 
 pub use builder::CallBuilder;
+pub use inquiry::Describable;
 pub use reply::Reply;
 pub use stream::{Answers, CallSender, Gathered, GatheredAnswer};
 pub use upload::Exchange;

@@ -10,6 +10,7 @@ use sinew_wire::{Headers, Limit, PeerId, Refusal, rollout};
 use tokio::time::Instant;
 use tracing::Span;
 
+use crate::calls::idle::IdleTimer;
 use crate::calls::pipe::Pipe;
 use crate::calls::reply::Reply;
 use crate::calls::slots::{CallSlot, CallSlots, Target};
@@ -317,6 +318,10 @@ pub(crate) struct OpenCall {
 impl OpenCall {
     pub(crate) fn reader(&self) -> ItemReader<CallEnd> {
         ItemReader::new(Arc::clone(self.client.shared()), Arc::clone(&self.pipe), 0)
+    }
+
+    pub(super) fn idle_timer(&self, limit: Duration) -> IdleTimer {
+        IdleTimer::new(Arc::clone(self.client.shared()), limit)
     }
 
     pub(crate) fn writer(&self) -> ItemWriter<CallEnd> {

@@ -1,9 +1,10 @@
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Waker};
 
 use parking_lot::Mutex;
 use sinew_core::Overrun;
-use sinew_wire::call::{DataFlags, INITIAL_WINDOW};
+use sinew_wire::call::{AnsweredBy, DataFlags, INITIAL_WINDOW};
 use tokio::sync::Notify;
 
 use crate::calls::inflow::{Inflow, Taken};
@@ -19,6 +20,8 @@ pub(crate) struct Pipe<E> {
     /// Whether this side has opened the call.
     pub(crate) caller: bool,
     is_claimed: AtomicBool,
+    /// Only for the caller of a stream.
+    answered_by: OnceLock<Box<AnsweredBy>>,
     state: Mutex<PipeState<E>>,
     /// Wakes the tasks in [`Pipe::ended`].
     ended_signal: Notify,
@@ -84,6 +87,7 @@ impl<E> Pipe<E> {
             link,
             caller,
             is_claimed: AtomicBool::new(false),
+            answered_by: OnceLock::new(),
             state: Mutex::new(state),
             ended_signal: Notify::new(),
         }
@@ -92,6 +96,16 @@ impl<E> Pipe<E> {
     /// Decides between a handler that begins the call, and a pause that gives it back. Only the first gets `true`.
     pub(crate) fn claim(&self) -> bool {
         !self.is_claimed.swap(true, Ordering::Relaxed)
+    }
+
+    pub(crate) fn answered_by(&self) -> Option<&AnsweredBy> {
+        self.answered_by.get().map(Box::as_ref)
+    }
+
+    pub(crate) fn set_answered_by(&self, instance: Option<AnsweredBy>) {
+        if let Some(instance) = instance {
+            self.answered_by.get_or_init(|| Box::new(instance));
+        }
     }
 
     /// Queues a received part.

@@ -2,7 +2,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use serde::de::DeserializeOwned;
-use sinew_wire::call::{Reply as ReplyFrame, Status, not_sent};
+use sinew_wire::call::{AnsweredBy, Reply as ReplyFrame, Status, not_sent};
 use sinew_wire::{Headers, MAX_TEXT, Refusal};
 
 use crate::error::calls::CallError;
@@ -15,6 +15,7 @@ pub struct Reply {
     pub body: Bytes,
     /// Encoded, and validated on arrival.
     pub(crate) headers: Bytes,
+    pub(crate) answered_by: Option<AnsweredBy>,
 }
 
 impl Reply {
@@ -38,6 +39,12 @@ impl Reply {
     pub fn headers(&self) -> Headers<'_> {
         Headers::decode(&self.headers).unwrap_or_default()
     }
+
+    /// The instance that has answered, and its version. `None` for a cached result, for the reply of a subscriber, and
+    /// if the client's node is older than release 0.3.0.
+    pub const fn answered_by(&self) -> Option<&AnsweredBy> {
+        self.answered_by.as_ref()
+    }
 }
 
 impl AsRef<[u8]> for Reply {
@@ -58,6 +65,7 @@ pub(crate) struct RawReply {
     status: Status,
     code: u16,
     retry_after_ms: u32,
+    answered_by: Option<AnsweredBy>,
     headers: Bytes,
     body: Bytes,
 }
@@ -68,6 +76,7 @@ impl From<ReplyFrame<'_>> for RawReply {
             status: reply.status,
             code: reply.code,
             retry_after_ms: reply.retry_after_ms,
+            answered_by: reply.answerer.read(),
             headers: Bytes::copy_from_slice(reply.headers.as_bytes()),
             body: Bytes::copy_from_slice(reply.body),
         }
@@ -86,7 +95,7 @@ impl RawReply {
             self.body = body.freeze();
         }
         match self.status {
-            Status::Ok => Ok(Reply { body: self.body, headers: self.headers }),
+            Status::Ok => Ok(Reply { body: self.body, headers: self.headers, answered_by: self.answered_by }),
             status => Err(failure(procedure, status, self.code, self.retry_after_ms, self.body)),
         }
     }

@@ -1,12 +1,14 @@
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
-use sinew_wire::call::{GatheredItem, Status};
+use sinew_wire::call::{AnsweredBy, GatheredItem, Status};
 use sinew_wire::{Headers, Mark, PeerId};
 
+use crate::calls::idle::IdleTimer;
 use crate::calls::open::OpenCall;
 use crate::calls::reply::failure;
 use crate::calls::table::CallEnd;
@@ -23,11 +25,31 @@ pub struct Answers {
     /// `None` after the last item.
     pub(crate) open: Option<Arc<OpenCall>>,
     headers: Bytes,
+    idle: Option<IdleTimer>,
 }
 
 impl Answers {
-    pub(crate) fn new(open: Arc<OpenCall>) -> Self {
-        Self { reader: open.reader(), open: Some(open), headers: Bytes::new() }
+    pub(crate) fn new(open: Arc<OpenCall>, idle_timeout: Option<Duration>) -> Self {
+        let idle = idle_timeout.map(|limit| open.idle_timer(limit));
+        Self { reader: open.reader(), open: Some(open), headers: Bytes::new(), idle }
+    }
+
+    /// The instance that sends the stream, and its version. It is known from the first item on, unless the client's node
+    /// is older than release 0.3.0.
+    pub fn answered_by(&self) -> Option<&AnsweredBy> {
+        self.reader.pipe.answered_by()
+    }
+
+    /// Waits for the reader, but no longer than the idle timeout.
+    fn poll_item(&mut self, cx: &mut Context<'_>) -> Poll<Result<NextItem, CallError>> {
+        let next = self.reader.poll_item(cx);
+        let Some(idle) = &mut self.idle else { return next.map(Ok) };
+        if next.is_pending() {
+            return idle.poll(cx, self.reader.partial_len()).map(|limit| Err(CallError::Idle(limit)));
+        }
+
+        idle.stop();
+        next.map(Ok)
     }
 
     /// The headers of the final reply. Empty until the stream has ended.
@@ -63,16 +85,23 @@ impl Stream for Answers {
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let this = &mut *self;
+        if this.open.is_none() {
+            return Poll::Ready(None);
+        }
+
+        let next = ready!(this.poll_item(cx));
         let Some(open) = &this.open else { return Poll::Ready(None) };
-        let end = match ready!(this.reader.poll_item(cx)) {
-            NextItem::Whole(item) => return Poll::Ready(Some(Ok(item))),
-            NextItem::Complete(_) => None,
-            NextItem::TooLarge => Some(Err(CallError::ResultTooLarge { limit: open.limit() })),
-            NextItem::Ended(front) => match open.end_of_stream(front) {
+        let end = match next {
+            Ok(NextItem::Whole(item)) => return Poll::Ready(Some(Ok(item))),
+            Ok(NextItem::Complete(_)) => None,
+            Ok(NextItem::TooLarge) => Some(Err(CallError::ResultTooLarge { limit: open.limit() })),
+            Err(idle) => Some(Err(idle)),
+            Ok(NextItem::Ended(front)) => match open.end_of_stream(front) {
                 Ok(reply) => {
                     let is_item =
                         !reply.body.is_empty() || matches!(Mark::of(reply.headers()), Some(Mark::Text | Mark::Bytes));
                     this.headers = reply.headers;
+                    open.pipe.set_answered_by(reply.answered_by);
                     is_item.then_some(Ok(reply.body))
                 }
                 Err(error) => Some(Err(error)),

@@ -53,6 +53,11 @@ impl<E> ItemReader<E> {
         self.mark
     }
 
+    /// How many bytes of the next item have been read.
+    pub(crate) fn partial_len(&self) -> usize {
+        self.partial.len()
+    }
+
     pub(crate) fn poll_item(&mut self, cx: &Context<'_>) -> Poll<NextItem> {
         if self.extra > 0 {
             self.give_credit(self.extra);
@@ -131,6 +136,10 @@ impl<E> ItemWriter<E> {
     pub(crate) fn restart(shared: Arc<Shared>, pipe: Arc<Pipe<E>>) -> Self {
         let round = pipe.restart();
         Self { round, ..Self::new(shared, pipe) }
+    }
+
+    pub(crate) fn has_ended(&self) -> bool {
+        self.pipe.has_ended()
     }
 
     /// Sends an item. If cancelled, either nothing was sent or the remainder is sent before the next item.

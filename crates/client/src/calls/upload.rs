@@ -1,6 +1,7 @@
 //! Calls that take their input from a [`Stream`].
 
 use std::fmt::Display;
+use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 
@@ -8,7 +9,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{Stream, StreamExt};
 use sinew_wire::Headers;
-use sinew_wire::call::Flags;
+use sinew_wire::call::{AnsweredBy, Flags};
 
 use crate::calls::builder::CallBuilder;
 use crate::calls::reply::Reply;
@@ -61,7 +62,8 @@ impl CallBuilder {
     /// # }
     /// ```
     ///
-    /// Waiting and cancellation are as for [`CallBuilder::open`].
+    /// Waiting and cancellation are as for [`CallBuilder::open`]. No item is taken from `items` after the call has ended.
+    /// If it ends while an item waits to be sent, a warning is logged. To keep such an item, use [`CallBuilder::open`].
     ///
     /// # Errors
     /// As [`CallBuilder::send`]. Later failures, in either direction, arrive through the [`Exchange`].
@@ -90,7 +92,7 @@ impl CallBuilder {
         tokio::select! {
             biased;
             result = open.result() => result,
-            error = send_all(open.writer(), items, convert) => Err(error),
+            error = send_all(self.name, open.writer(), items, convert) => Err(error),
         }
     }
 
@@ -100,7 +102,8 @@ impl CallBuilder {
         convert: Convert<S::Item>,
     ) -> Result<Exchange<'a>, CallError> {
         let open = self.spec(Flags::ITEMS_IN.with(Flags::ITEMS_OUT), Bytes::new())?.open_stream(&self.client).await?;
-        Ok(Exchange { sending: Box::pin(send_all(open.writer(), items, convert)), answers: Answers::new(open) })
+        let sending = Box::pin(send_all(self.name, open.writer(), items, convert));
+        Ok(Exchange { sending, answers: Answers::new(open, self.idle_timeout) })
     }
 }
 
@@ -109,15 +112,27 @@ fn fallible(item: Result<impl Into<Bytes>, impl Display>) -> Result<Bytes, CallE
 }
 
 /// Sends all items and the end of the stream. Resolves only on a local failure; the reply reports every other outcome.
-async fn send_all<S: Stream>(mut writer: ItemWriter<CallEnd>, items: S, convert: Convert<S::Item>) -> CallError {
+async fn send_all<S: Stream>(
+    procedure: String,
+    mut writer: ItemWriter<CallEnd>,
+    items: S,
+    convert: Convert<S::Item>,
+) -> CallError {
     let mut items = pin!(items);
+    let mut taken = TakenItem { procedure, is_unsent: false };
     loop {
-        let item = match items.next().await.map(convert) {
+        // The source may outlive the call, so it keeps the items that could not be sent any more.
+        let next = poll_fn(|cx| if writer.has_ended() { Poll::Ready(None) } else { items.as_mut().poll_next(cx) });
+        let item = match next.await.map(convert) {
             Some(Ok(item)) => item,
             Some(Err(error)) => return error,
             None => break,
         };
-        match writer.item(item, None).await {
+
+        taken.is_unsent = true;
+        let sent = writer.item(item, None).await;
+        taken.is_unsent = sent == Err(SendError::Ended);
+        match sent {
             Ok(()) => {}
             Err(SendError::TooLarge { actual, limit }) => return CallError::ItemTooLarge { actual, limit },
             Err(_ended) => break,
@@ -125,6 +140,23 @@ async fn send_all<S: Stream>(mut writer: ItemWriter<CallEnd>, items: S, convert:
     }
     let _ended = writer.last(Bytes::new()).await;
     std::future::pending().await
+}
+
+/// Warns if the call ends while an item of the application's source waits for credit.
+struct TakenItem {
+    procedure: String,
+    is_unsent: bool,
+}
+
+impl Drop for TakenItem {
+    fn drop(&mut self) {
+        if self.is_unsent {
+            tracing::warn!(
+                "{}: an item was taken from the source and not sent; send with open() to keep such items",
+                self.procedure
+            );
+        }
+    }
 }
 
 /// The answers of [`CallBuilder::exchange`]: a [`Stream`] that ends with the call. An error is its last item.
@@ -148,6 +180,11 @@ impl Exchange<'_> {
     /// The headers of the final reply. Empty until the stream has ended.
     pub fn headers(&self) -> Headers<'_> {
         self.answers.headers()
+    }
+
+    /// See [`Answers::answered_by`].
+    pub fn answered_by(&self) -> Option<&AnsweredBy> {
+        self.answers.answered_by()
     }
 }
 

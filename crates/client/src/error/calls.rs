@@ -6,7 +6,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use sinew_topic::NameError;
 use sinew_wire::call::MissingNodes;
-use sinew_wire::{DecodeError, Refusal};
+use sinew_wire::{DecodeError, Refusal, USE_AN_OBJECT};
 
 /// The code of an application error that the handler has not chosen.
 const UNEXPECTED: u16 = 1;
@@ -42,7 +42,7 @@ pub enum CallError {
         actual: usize,
     },
     /// The argument exceeds this client's limit.
-    #[error("argument is {actual} bytes long, the limit is {limit}")]
+    #[error("argument is {actual} bytes long, the limit is {limit}; {}", USE_AN_OBJECT)]
     TooLarge {
         /// Its length in bytes.
         actual: usize,
@@ -58,7 +58,7 @@ pub enum CallError {
         limit: usize,
     },
     /// The result, or a received stream item, exceeds this client's limit.
-    #[error("result is longer than the limit of {limit} bytes")]
+    #[error("result is longer than the limit of {limit} bytes; {}", USE_AN_OBJECT)]
     ResultTooLarge {
         /// [`Builder::max_call_bytes`](crate::Builder::max_call_bytes).
         limit: usize,
@@ -100,6 +100,9 @@ pub enum CallError {
         /// Whether the call may have reached a provider.
         maybe_executed: bool,
     },
+    /// A stream was silent for its [idle timeout](crate::CallBuilder::idle_timeout). The call was cancelled.
+    #[error("the provider has sent nothing for {0:?}")]
+    Idle(Duration),
     /// The procedure returned an [`AppError`].
     #[error("application error {code}: {}", String::from_utf8_lossy(body))]
     Application {
@@ -161,7 +164,9 @@ impl CallError {
             Self::Application { .. } | Self::Panicked(_) | Self::Decode(_) | Self::ResultTooLarge { .. } => {
                 Executed::Yes
             }
-            Self::Unknown(_) | Self::Cancelled | Self::Input(_) | Self::ItemTooLarge { .. } => Executed::Maybe,
+            Self::Unknown(_) | Self::Idle(_) | Self::Cancelled | Self::Input(_) | Self::ItemTooLarge { .. } => {
+                Executed::Maybe
+            }
             Self::TimedOut { maybe_executed } | Self::Disconnected { maybe_executed } if *maybe_executed => {
                 Executed::Maybe
             }

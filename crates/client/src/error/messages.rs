@@ -137,7 +137,7 @@ pub enum PublishError {
     #[error("topics that start with $ are reserved for the system")]
     Reserved,
     /// The message is larger than the node accepts.
-    #[error("too large: {}, and {limit} is {}", .limit.with_unit(*.actual as u64), .limit.with_unit(*.allowed as u64))]
+    #[error("too large: {}, and {limit} is {}{}", .limit.with_unit(*.actual as u64), .limit.with_unit(*.allowed as u64), size_advice(*.limit))]
     TooLarge {
         /// The limit that was exceeded.
         limit: Limit,
@@ -268,4 +268,8 @@ pub enum FlushError {
     /// [`Client::last_denial`](crate::Client::last_denial) gives the reason.
     #[error("messages were dropped: the access list does not allow publishing on their topic")]
     Denied,
+}
+
+fn size_advice(limit: Limit) -> String {
+    if limit == Limit::MessageBytes { format!("; {}", sinew_wire::USE_AN_OBJECT) } else { String::new() }
 }

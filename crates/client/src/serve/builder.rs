@@ -20,6 +20,12 @@ use crate::services::lease::Offer;
 /// Calls of a procedure that run at once by default.
 const CONCURRENCY: u32 = 64;
 
+/// The most calls of a procedure that a provider takes at once.
+pub(super) const MAX_CONCURRENCY: u32 = 1_024;
+
+/// The most bytes of a [default description](ServeBuilder::default_about).
+const MAX_DEFAULT_ABOUT: usize = 4 << 10;
+
 impl Client {
     /// Returns a builder for serving a procedure. A call from anywhere in the realm reaches one of the providers of its
     /// name.
@@ -40,14 +46,16 @@ impl Client {
     /// ```
     #[doc(alias = "reply", alias = "respond")]
     pub fn serve(&self, name: impl Into<String>) -> ServeBuilder {
-        let procedure = sinew_wire::Procedure { concurrency: CONCURRENCY, ..sinew_wire::Procedure::default() };
         ServeBuilder {
             client: self.clone(),
             service: Service::new(name),
-            procedure,
+            procedure: sinew_wire::Procedure::default(),
+            concurrency: None,
+            batch_wait: Duration::ZERO,
             handling: Handling::default(),
             weight: None,
             schema: None,
+            default_about: None,
         }
     }
 }
@@ -55,22 +63,27 @@ impl Client {
 /// The options of a procedure. Created by [`Client::serve`].
 #[must_use = "does nothing until it has a handler"]
 pub struct ServeBuilder {
-    client: Client,
+    pub(super) client: Client,
     service: Service,
     procedure: sinew_wire::Procedure,
-    handling: Handling,
+    /// The default depends on the kind of handler.
+    pub(super) concurrency: Option<u32>,
+    pub(super) batch_wait: Duration,
+    pub(super) handling: Handling,
     weight: Option<u16>,
     schema: Option<Schema>,
+    default_about: Option<String>,
 }
 
 impl ServeBuilder {
-    /// Calls that run at once, from 1 to 1,024; the others wait on the node. Default 64.
+    /// Calls that run at once, from 1 to 1,024; the others wait on the node. Default 64. For a
+    /// [batch handler](ServeBuilder::batch_handler) it counts batches, and the default is 1.
     pub const fn concurrency(mut self, calls: u32) -> Self {
-        self.procedure.concurrency = match calls {
+        self.concurrency = Some(match calls {
             0 => 1,
-            1..=1_024 => calls,
-            _ => 1_024,
-        };
+            1..=MAX_CONCURRENCY => calls,
+            _ => MAX_CONCURRENCY,
+        });
         self
     }
 
@@ -160,6 +173,15 @@ impl ServeBuilder {
     /// Says in one sentence what the procedure does. See [`Service::about`].
     pub fn about(mut self, sentence: impl AsRef<str>) -> Self {
         self.service = self.service.about(sentence);
+        self
+    }
+
+    /// What [`Client::describe`] returns without [`ServeBuilder::about`], cut to 4 KiB. Unlike the metadata, only those
+    /// who may call the procedure can read it. For the docstrings of the Python package.
+    #[doc(hidden)]
+    pub fn default_about(mut self, text: &str) -> Self {
+        let cut = (1..=text.len().min(MAX_DEFAULT_ABOUT)).rev().find_map(|end| text.get(..end));
+        self.default_about = cut.map(str::to_owned);
         self
     }
 
@@ -338,11 +360,14 @@ impl ServeBuilder {
             return Err(AnnounceError::Metadata(too_long));
         }
 
-        let serve = Serve { lease, name, ttl_ms, metadata, procedure: self.procedure };
+        let procedure =
+            sinew_wire::Procedure { concurrency: self.concurrency.unwrap_or(CONCURRENCY), ..self.procedure };
+        let serve = Serve { lease, name, ttl_ms, metadata, procedure };
         serve.validate().map_err(AnnounceError::Metadata)?;
         let handling = Handling { streams, ..self.handling };
         let mut procedure = Procedure::new(serve.procedure.concurrency, handling, start);
         procedure.schema = self.schema;
+        procedure.default_about = self.default_about.filter(|_| sinew_search::about(&serve.metadata).is_empty());
         procedure.set_weight(weight);
         let procedure = Arc::new(procedure);
         let offer = Offer::Procedure(serve, Arc::clone(&procedure));
@@ -356,4 +381,4 @@ impl ServeBuilder {
     }
 }
 
-debug_fields!(ServeBuilder, service, procedure);
+debug_fields!(ServeBuilder, service, procedure, concurrency);

@@ -10,8 +10,8 @@ use std::task::Poll;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use sinew_wire::call::{Flags, MAX_CHUNK, Reply, Status, refused_body};
-use sinew_wire::{Headers, Limit, Refusal};
+use sinew_wire::call::{Answerer, Flags, MAX_CHUNK, Reply, Status, refused_body};
+use sinew_wire::{Headers, Limit, Refusal, USE_AN_OBJECT};
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 
@@ -258,7 +258,7 @@ async fn request(
     Ok(Request::from_call(shared, call, opening.cloned()))
 }
 
-fn panic_text(panic: &(dyn Any + Send)) -> String {
+pub(super) fn panic_text(panic: &(dyn Any + Send)) -> String {
     let text = panic.downcast_ref::<&str>().copied();
     let text = text.or_else(|| panic.downcast_ref::<String>().map(String::as_str));
     shortened(text.unwrap_or("without a text")).to_owned()
@@ -285,7 +285,7 @@ impl PendingReply {
 
     /// A result, error body or item exceeds `limit`, after the handler has started.
     fn too_large(what: &str, limit: usize) -> Self {
-        let text = format!("{what}, and its provider allows {limit} (max_call_bytes)");
+        let text = format!("{what}, and its provider allows {limit} (max_call_bytes); {USE_AN_OBJECT}");
         Self::failure(Status::Application, TOO_LARGE, text)
     }
 }
@@ -348,6 +348,7 @@ async fn reply(shared: &Shared, procedure: &Procedure, pipe: &ProviderPipe, pend
         load: procedure.open_calls().saturating_sub(1).try_into().unwrap_or(u32::MAX),
         retry_after_ms: 0,
         health: procedure.health(),
+        answerer: Answerer::default(),
         headers: Headers::decode(&pending.headers).unwrap_or_default(),
         body: &pending.body,
     };

@@ -1,6 +1,6 @@
 //! Answers the calls that are for the SDK, and not for the handler.
 
-use sinew_wire::call::{Inquiry, Request, Status, refused_body};
+use sinew_wire::call::{Inquiry, MAX_CHUNK, Request, Status, refused_body};
 use sinew_wire::{DecodeError, Refusal, Serve, rollout};
 
 use crate::schema::Description;
@@ -60,8 +60,15 @@ impl State {
 
 fn describe(procedure: &Procedure) -> Result<Vec<u8>, String> {
     let host = hostname::get().ok().map(|name| name.to_string_lossy().into_owned());
-    let description = Description { host, health: procedure.health(), schema: procedure.schema.clone() };
-    serde_json::to_vec(&description).map_err(|error| error.to_string())
+    let (about, schema) = (procedure.default_about.clone(), procedure.schema.clone());
+    let description = Description { about, version: None, host, health: procedure.health(), schema };
+
+    // The answer is one frame, of which the largest schema leaves only a little.
+    match serde_json::to_vec(&description) {
+        Ok(json) if json.len() > MAX_CHUNK => serde_json::to_vec(&Description { about: None, ..description }),
+        encoded => encoded,
+    }
+    .map_err(|error| error.to_string())
 }
 
 fn check_room(serve: &Serve, weight: u16) -> Result<(), DecodeError> {

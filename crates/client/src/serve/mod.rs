@@ -1,5 +1,7 @@
 //! Remote calls, from the provider's side.
 
+mod batch_handlers;
+mod batches;
 pub(crate) mod builder;
 pub(crate) mod dispatch;
 pub(crate) mod execute;

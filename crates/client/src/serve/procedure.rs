@@ -81,6 +81,8 @@ pub(crate) struct Procedure {
     concurrency: usize,
     pub(crate) handling: Handling,
     pub(crate) schema: Option<Schema>,
+    /// The description for those who ask, if the metadata has none.
+    pub(crate) default_about: Option<String>,
     weight: AtomicU16,
     health: AtomicU8,
     is_stopping: AtomicBool,
@@ -126,6 +128,7 @@ impl Procedure {
             concurrency: concurrency as usize,
             handling,
             schema: None,
+            default_about: None,
             weight: AtomicU16::new(DEFAULT_WEIGHT),
             health: AtomicU8::new(ProviderHealth::Good as u8),
             is_stopping: AtomicBool::new(false),

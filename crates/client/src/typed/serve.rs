@@ -34,6 +34,7 @@ impl<A, R, E> ProcedureServer<A, R, E> {
     forward_options! {
         ServeBuilder:
         concurrency(calls: u32);
+        batch_wait(wait: Duration);
         ttl(ttl: Duration);
         metadata(key: impl Into<String>, value: impl Into<String>);
         version(version: impl Into<String>);
@@ -79,6 +80,28 @@ impl<A: DeserializeOwned + 'static, R: Serialize + 'static, E: Serialize + 'stat
             }
         };
         self.builder.handler(handler).await
+    }
+
+    /// Serves the procedure in batches of up to `size` calls, as [`ServeBuilder::batch_handler`] does. An argument that
+    /// cannot be parsed gets application error 400, and joins no batch.
+    ///
+    /// # Errors
+    /// As [`Client::announce`].
+    pub async fn batch_handler<F, Fut>(self, size: u32, handler: F) -> Result<Serving, AnnounceError>
+    where
+        A: Send,
+        F: Fn(Vec<(A, Request)>) -> Fut + Send + Sync + 'static,
+        Fut: Future<Output = Result<Vec<Result<R, HandlerError<E>>>, HandlerError<E>>> + Send + 'static,
+    {
+        let code = self.procedure.error_code;
+        let handler = move |calls| {
+            let handling = handler(calls);
+            async move {
+                let outcomes = handling.await.map_err(|error| error.encode(code))?.into_iter();
+                Ok(outcomes.map(|outcome| Response::json(&outcome.map_err(|error| error.encode(code))?)).collect())
+            }
+        };
+        self.builder.serve_batches(size, |request| Ok((request.argument()?, request)), handler).await
     }
 
     /// Like [`ProcedureServer::handler`], but passes a clone of `shared` to each call.

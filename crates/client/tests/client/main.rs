@@ -1,12 +1,14 @@
 //! The SDK against real nodes, and against a node that follows a script.
 
 mod any_thread;
+mod batches;
 mod calls;
 mod conveniences;
 mod embedded;
 mod endless;
 mod hooks;
 mod idioms;
+mod long_streams;
 mod mesh;
 mod nested;
 mod node;

@@ -114,3 +114,45 @@ async fn a_weight_or_schema_beyond_its_limit_is_refused() {
         assert!(matches!(served, Err(AnnounceError::Metadata(_))), "{served:?}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn results_and_streams_say_who_has_answered() {
+    let (_dir, node) = node().await;
+    let (_one, _two) = (provider(&node, "1", |it| it).await, provider(&node, "2", |it| it).await);
+    let unending = async |mut request: sinew_client::Request| {
+        request.sender.send("first").await?;
+        std::future::pending::<Result<(), AppError>>().await
+    };
+    let caller = connect(&node, 0).await;
+    let _feed = caller.serve("feed").stream_handler(unending).await.expect("is served");
+
+    for _ in 0..4 {
+        let call = caller.calling("orders").strategy(sinew_client::Strategy::RoundRobin);
+        let reply = call.send("").await.expect("is answered");
+        let (by, version) = (reply.answered_by().expect("is known"), String::from_utf8_lossy(&reply.body));
+        let listed = instance(&caller, &version).await;
+        assert_eq!(
+            (by.provider, by.instance, by.version.as_deref()),
+            (listed.provider, listed.instance, Some(&*version))
+        );
+    }
+
+    for (call, version) in [(caller.calling("feed"), None), (caller.calling("orders").version("2"), Some("2"))] {
+        let mut answers = call.stream("").await.expect("is sent");
+        answers.next().await.expect("has an item").expect("is one");
+        assert_eq!(answers.answered_by().expect("is known").version.as_deref(), version);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_name_is_described_by_the_instance_that_gets_most_calls() {
+    let (_dir, node) = node().await;
+    let _canary = provider(&node, "2", |it| it.weight(5)).await;
+    let _main = provider(&node, "1", |it| it.about("Lists orders")).await;
+    let client = connect(&node, 0).await;
+
+    let told = client.describe("orders", Duration::from_secs(60)).await.expect("is described");
+    assert_eq!((told.about.as_deref(), told.version.as_deref()), (Some("Lists orders"), Some("1")));
+    let nobody = client.describe("other", Duration::from_secs(60)).await;
+    assert!(matches!(nobody, Err(CallError::NoProvider { .. })), "{nobody:?}");
+}

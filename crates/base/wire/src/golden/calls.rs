@@ -38,6 +38,7 @@ fn call_frames() {
                 load: 3,
                 retry_after_ms: 4,
                 health: ProviderHealth::Degraded,
+                answerer: call::Answerer::default(),
                 headers: Headers::decode(b"\x01\x01\x00hv").expect("valid"),
                 body: b"xy",
             }),
@@ -60,6 +61,29 @@ fn call_frames() {
         assert_eq!(hex(&bytes), hex(&unhex(golden)), "{frame:?}");
         assert_eq!(CallFrame::decode(&bytes[HEADER_LEN..]), Ok(frame));
     }
+}
+
+#[test]
+fn the_answering_instance() {
+    use call::{Answerer, Answering};
+    let provider = PeerId::from_public_key([0xab; 32]);
+    let (encoded, golden) = (Answerer::encode(provider, 2, "v1"), format!("{} 0200000000000000 7631", "ab".repeat(32)));
+    let by = Answerer::decode(&encoded).expect("valid");
+    assert_eq!(by.read(), Some(call::AnsweredBy { provider, instance: 2, version: Some("v1".to_owned()) }));
+
+    let (reply, mut bytes) = (Reply { answerer: by, ..Reply::failure(1, Status::Ok, "xy") }, BytesMut::new());
+    reply.encode(&mut bytes);
+    let head = "44000000 06 02 00 0000 0100000000000000 00000000 00000000 00 2a 0000";
+    assert_eq!(hex(&bytes), hex(&unhex(&format!("{head} {golden} 7879"))));
+    assert_eq!(CallFrame::decode(&bytes[HEADER_LEN..]), Ok(CallFrame::Reply(reply)));
+
+    let (frame, mut bytes) = (Answering { call: 1, by }, BytesMut::new());
+    frame.encode(&mut bytes);
+    assert_eq!(hex(&bytes), hex(&unhex(&format!("36000000 06 07 00 0000 0100000000000000 {golden}"))));
+    assert_eq!(Answering::decode(&bytes[HEADER_LEN..]), Ok(frame));
+
+    let long = Answerer::encode(provider, 2, &"€".repeat(100));
+    assert_eq!(Answerer::decode(&long).expect("is cut").read().and_then(|by| by.version), Some("€".repeat(42)));
 }
 
 #[test]

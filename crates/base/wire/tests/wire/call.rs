@@ -56,7 +56,7 @@ prop_compose! {
         status in select(Status::ALL.to_vec()), code: u16, call: u64, load: u32, retry_after_ms: u32, health in 0..3_u8,
     ) -> Reply<'static> {
         let health = ProviderHealth::try_from(health).expect("is one");
-        Reply { call, status, code, load, retry_after_ms, health, headers: Headers::default(), body: &[] }
+        Reply { code, load, retry_after_ms, health, ..Reply::failure(call, status, "") }
     }
 }
 

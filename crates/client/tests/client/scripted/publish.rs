@@ -71,7 +71,9 @@ async fn what_no_node_would_take_is_refused_here() {
     assert_eq!(client.publish("$node.load", "").await, Err(PublishError::Reserved));
     let large = client.publish("a", [0; 11]).await;
     assert_eq!(large, Err(PublishError::TooLarge { limit: Limit::MessageBytes, actual: 11, allowed: 10 }));
-    assert_eq!(large.expect_err("is refused").to_string(), "too large: 11 bytes, and max_message_bytes is 10 bytes");
+    let text =
+        "too large: 11 bytes, and max_message_bytes is 10 bytes; store larger data as an object and pass its name";
+    assert_eq!(large.expect_err("is refused").to_string(), text);
     let headers = client.message("a").header("k", [0; 40]).publish().await;
     assert!(matches!(headers, Err(PublishError::TooLarge { limit: Limit::HeaderBytes, actual: 44, allowed: 20 })));
     assert!(matches!(client.message("a").header("", "v").publish().await, Err(PublishError::Header(_))));

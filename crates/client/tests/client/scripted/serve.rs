@@ -395,8 +395,16 @@ async fn what_is_too_large_is_named_and_a_handler_that_ran_counts_as_executed() 
     let refusal = Refusal::Limit { limit: Limit::CallBytes, allowed: 1_000 };
     assert_eq!((replied.status, replied.body), (Status::Refused, refused_body(&refusal)));
     for (call, body, words) in [
-        (2, "result", "the result is 1001 bytes long, and its provider allows 1000 (max_call_bytes)"),
-        (3, "error", "application error 7 has 1001 bytes of details, and its provider allows 1000 (max_call_bytes)"),
+        (
+            2,
+            "result",
+            "the result is 1001 bytes long, and its provider allows 1000 (max_call_bytes); store larger data as an object and pass its name",
+        ),
+        (
+            3,
+            "error",
+            "application error 7 has 1001 bytes of details, and its provider allows 1000 (max_call_bytes); store larger data as an object and pass its name",
+        ),
     ] {
         let Replied { status, code, body: text, .. } = peer.asked(call, body).await;
         assert_eq!((status, code, &*text), (Status::Application, 413, words.as_bytes()));

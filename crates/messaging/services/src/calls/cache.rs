@@ -10,7 +10,7 @@ use moka::sync::Cache;
 use parking_lot::Mutex;
 use sinew_observe::CacheCounters;
 use sinew_wire::call::{Reply, Request, Status};
-use sinew_wire::{CachePolicy, Headers, Mark, ProviderHealth};
+use sinew_wire::{CachePolicy, Headers, Mark};
 
 use crate::calls::config::CacheConfig;
 use crate::calls::id::Attempt;
@@ -84,14 +84,10 @@ impl CacheKey {
 impl CachedResult {
     pub(crate) fn reply(&self) -> Reply<'_> {
         Reply {
-            call: 0,
-            status: self.status,
             code: self.code,
-            load: 0,
-            retry_after_ms: 0,
-            health: ProviderHealth::Good,
             headers: Headers::decode(&self.headers).unwrap_or_default(),
             body: &self.body,
+            ..Reply::failure(0, self.status, "")
         }
     }
 }

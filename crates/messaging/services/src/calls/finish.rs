@@ -141,7 +141,7 @@ impl Router {
             _ if cause == Cause::Cancelled => {}
             ReplyTo::Peer { ref link, number } => {
                 if link.forget(number, attempt.id.call) {
-                    deliver(link, number, reply);
+                    deliver(link, number, &link.naming(reply, attempt.answerer.as_deref()));
                 }
             }
             ReplyTo::Gather { parent, index } => self.gathered(parent, index, reply, now),

@@ -7,7 +7,7 @@ use hashbrown::HashMap;
 use parking_lot::Mutex;
 use sinew_access::Permit;
 use sinew_connection::{Body, CallQueue, CallQueueError};
-use sinew_wire::call::{Data, DataFlags, Notice};
+use sinew_wire::call::{Answerer, Answering, Data, DataFlags, Notice, Reply, Status};
 use sinew_wire::{Features, PeerId};
 
 use crate::calls::id::CallId;
@@ -85,6 +85,25 @@ impl CallLink {
     /// Whether the peer reads [`sinew_wire::call::GatheredItem::instance`].
     pub(crate) fn reads_instances(&self) -> bool {
         self.kind == PeerKind::Unary || self.features.contains(Features::RELEASE_0_2_0)
+    }
+
+    /// The encoded `answerer`, if the peer reads who has answered its calls.
+    fn readable<'a>(&self, answerer: Option<&'a [u8]>) -> Option<Answerer<'a>> {
+        let reads = matches!(self.kind, PeerKind::Client { .. }) && self.features.contains(Features::RELEASE_0_3_0);
+        Answerer::decode(answerer.filter(|_| reads)?).ok()
+    }
+
+    /// The reply as the peer gets it. It names the instance that this node has chosen, whatever a provider claims.
+    pub(crate) fn naming<'a>(&self, reply: &Reply<'a>, answerer: Option<&'a [u8]>) -> Reply<'a> {
+        let is_answer = matches!(reply.status, Status::Ok | Status::Application | Status::Panicked);
+        Reply { answerer: self.readable(answerer.filter(|_| is_answer)).unwrap_or_default(), ..*reply }
+    }
+
+    /// Tells the peer who answers its stream. Call it once for a call, before the first data frame.
+    pub(crate) fn send_answerer(&self, call: u64, answerer: Option<&[u8]>) {
+        if let Some(by) = self.readable(answerer) {
+            self.queue.push_always(|out| Answering { call, by }.encode(out));
+        }
     }
 
     /// The quota `rate` for the calls of an SDK. The other protocols count their bytes as they read them.

@@ -43,6 +43,7 @@
 mod accept;
 mod access;
 mod alarm;
+mod answered_by;
 mod answers;
 mod cache;
 mod call;

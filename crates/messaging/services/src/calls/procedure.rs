@@ -11,6 +11,7 @@ use sinew_observe::{CallSeries, ProcedureMetrics};
 use sinew_wire::call::{Status, Strategy};
 use sinew_wire::{CachePolicy, PeerId, ProviderHealth};
 
+use crate::calls::answered_by::Answerers;
 use crate::calls::directory::Directory;
 use crate::calls::handled::Handled;
 use crate::calls::id::Attempt;
@@ -73,6 +74,7 @@ struct State {
     candidates: Vec<Candidate>,
     /// The series of each listed provider's version, by the balancer's slots.
     series: Vec<Option<Arc<CallSeries>>>,
+    answerers: Answerers,
     retries: RetryBudget,
     set: Option<Arc<Providers>>,
     /// Discovery's revision when `set` was read.
@@ -116,6 +118,7 @@ pub(crate) struct Picked {
     /// Whether the procedure is idempotent.
     pub(crate) idempotent: bool,
     pub(crate) series: Option<Arc<CallSeries>>,
+    pub(crate) answerer: Option<Arc<[u8]>>,
 }
 
 /// The result of choosing a provider.
@@ -173,6 +176,7 @@ impl Procedure {
                 balancer,
                 candidates: Vec::new(),
                 series: Vec::new(),
+                answerers: Answerers::default(),
                 retries,
                 set: None,
                 seen: 0,
@@ -503,7 +507,7 @@ impl State {
     fn start(&mut self, pick: Pick, now: Instant) -> Picked {
         self.balancer.started(&pick, now);
         let series = self.series.get(pick.slot as usize).cloned().flatten();
-        Picked { pick, idempotent: self.properties.idempotent, series }
+        Picked { pick, idempotent: self.properties.idempotent, series, answerer: self.answerers.of(&pick) }
     }
 
     /// The providers that a caller has named. Empty if a lookup may be needed.
@@ -592,6 +596,7 @@ impl State {
         self.balancer.set(&candidates, now);
         self.candidates = candidates;
         self.series = series_by_slot(procedure, &providers, &self.balancer);
+        self.answerers = Answerers::new(&providers, &self.balancer);
 
         let results = match self.last_set.replace(Arc::clone(set)) {
             Some(before) if all_remain(&before, set) => self.properties.results,

@@ -26,6 +26,8 @@ pub(crate) struct AttemptState {
     pub(crate) pick: Option<Pick>,
     /// Counts the calls to the version of the most recent provider.
     pub(crate) series: Option<Arc<CallSeries>>,
+    /// The chosen provider, as an encoded [`sinew_wire::call::Answerer`].
+    pub(crate) answerer: Option<Arc<[u8]>>,
 }
 
 /// How far an attempt has come.
@@ -53,7 +55,7 @@ pub(crate) enum Stage {
 
 impl AttemptState {
     pub(super) const fn new(id: Attempt, sent: Instant) -> Self {
-        Self { id, stage: Stage::Routing, is_writing: false, sent, pick: None, series: None }
+        Self { id, stage: Stage::Routing, is_writing: false, sent, pick: None, series: None, answerer: None }
     }
 }
 

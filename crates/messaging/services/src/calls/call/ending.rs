@@ -271,6 +271,7 @@ impl Call {
             return Step::Keep(());
         }
         self.current.series.clone_from(&hedge.series);
+        self.current.answerer.clone_from(&hedge.answerer);
         Step::End
     }
 

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use sinew_core::Budget;
-use sinew_wire::call::{Data, DataFlags, MAX_CHUNK};
+use sinew_wire::call::{Data, DataFlags, Flags, MAX_CHUNK};
 
 use crate::calls::answers::Gather;
 use crate::calls::call::upload::{Forward, Upload, Violation, grant, spend};
@@ -77,6 +77,7 @@ impl Call {
         if !self.stage().is_at(from) {
             return None;
         }
+        self.introduce_provider();
 
         let accepts = data.flags.contains(DataFlags::ACCEPTED);
         let first = if accepts || !(self.has_streamed() || self.is_unary()) { self.end_probe() } else { None };
@@ -92,6 +93,16 @@ impl Call {
         }
         let hedge = self.route.as_mut().and_then(|route| route.hedge.take());
         Some(Answered { forward, first, accepted, hedge, has_silent: !self.silent().is_empty() })
+    }
+
+    /// Names the provider before the first frame of a stream, because the reply does so only at its end.
+    fn introduce_provider(&self) {
+        if self.has(Flags::ITEMS_OUT)
+            && !self.has_streamed()
+            && let Some((link, number)) = self.peer()
+        {
+            link.send_answerer(number, self.current.answerer.as_deref());
+        }
     }
 
     fn pass_to_caller(&mut self, data: &Data<'_>) -> Result<Forward, Violation> {

@@ -99,12 +99,13 @@ impl Call {
     }
 
     /// The node `here` has chosen a provider. Returns the application for a slot.
-    pub(crate) fn on_chosen(&mut self, Picked { pick, idempotent, series }: Picked, here: PeerId) -> Option<Applicant> {
+    pub(crate) fn on_chosen(&mut self, picked: Picked, here: PeerId) -> Option<Applicant> {
+        let Picked { pick, idempotent, series, answerer } = picked;
         let route = self.route.as_mut().filter(|_| !self.current.stage.is_dispatched())?;
         // What an earlier provider has declared does not make it safe to repeat this one's work.
         route.is_idempotent = idempotent || self.spec.flags.contains(Flags::IDEMPOTENT);
         route.offered = route.offered.filter(|id| *id == pick.id);
-        (self.current.pick, self.current.series) = (Some(pick), series);
+        (self.current.pick, self.current.series, self.current.answerer) = (Some(pick), series, answerer);
         if pick.id.node != here {
             self.current.stage = Stage::AwaitingLink { node: pick.id.node, target: pick.id.id };
         }

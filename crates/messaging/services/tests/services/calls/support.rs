@@ -511,7 +511,10 @@ pub(crate) fn frames(queue: &CallQueue) -> Vec<Frame> {
     while let Some((header, behind)) = rest.split_first_chunk::<HEADER_LEN>() {
         let header = FrameHeader::decode(*header, &FrameLimits::default()).expect("a header");
         let (body, behind) = behind.split_at(header.len);
-        frames.push(Frame(body.to_vec()));
+        // The SDK's tests check who has answered.
+        if !sinew_wire::call::Answering::is_answering(body) {
+            frames.push(Frame(body.to_vec()));
+        }
         rest = behind;
     }
     frames
