@@ -15,6 +15,7 @@ from ._leaves import leaves, path_of
 # Bytes outside of a model are Base64, as in a dataclass.
 _PYDANTIC_CONFIG = {"ser_json_bytes": "base64", "val_json_bytes": "base64"}
 _MASK = "**********"
+_MASK_BYTES = _MASK.encode()
 
 
 def dumper(value: Any) -> Callable[[], Any] | None:
@@ -81,7 +82,7 @@ def reader(kind: Any) -> Callable[[bytes], Any] | None:
         return None
 
     validate = kind.model_validate_json if record is kind else sys.modules["pydantic"].TypeAdapter(kind).validate_json
-    return lambda payload: _unmasked(validate(payload), _MASK.encode() in payload)
+    return lambda payload: _unmasked(validate(payload), _MASK_BYTES in payload)
 
 
 def owner(kind: Any) -> Literal["msgspec", "pydantic"] | None:
@@ -137,12 +138,30 @@ def _decimal_text(value: object) -> str:
     return str(value)
 
 
+def refuse_masked(value: Any, payload: bytes) -> None:
+    """Fails if pydantic has written a secret of the value as asterisks. A model may reveal one, or leave it out."""
+    if _MASK_BYTES not in payload:
+        return
+
+    parts, tree = leaves(value, object), json.loads(payload)
+    given = [part for part in parts if isinstance(part, str) and part == _MASK]
+    written = [text for text in leaves(tree, str) if text == _MASK]
+    if len(written) <= len(given) or not any(hasattr(part, "get_secret_value") for part in parts):
+        return
+
+    harmless = {path_of(value, text) for text in given}
+    path = next((path for text in written if (path := path_of(tree, text)) not in harmless), "")
+    raise ValueError(
+        f"{path}pydantic would send this secret as asterisks: use a str, reveal it in a field_serializer, or exclude it"
+    )
+
+
 def _unmasked(value: Any, has_mask: bool) -> Any:
     if not has_mask:
         return value
 
     for leaf in leaves(value, object):
-        if hasattr(leaf, "get_secret_value") and leaf.get_secret_value() in (_MASK, _MASK.encode()):
+        if hasattr(leaf, "get_secret_value") and leaf.get_secret_value() in (_MASK, _MASK_BYTES):
             raise ValueError(
                 f"{path_of(value, leaf)}pydantic has sent this secret as asterisks: "
                 "use a str, or reveal it in a field_serializer"

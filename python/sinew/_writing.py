@@ -26,6 +26,8 @@ def write(value: Any) -> tuple[bytes, Mark]:
         payload = writer.dump(value)
     except (TypeError, ValueError, RecursionError) as problem:
         raise _located(problem, value, writer) from None
+
+    _libraries.refuse_masked(value, payload)
     return payload, writer.mark()
 
 

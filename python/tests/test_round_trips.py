@@ -154,7 +154,28 @@ def test_a_masked_secret_is_refused():
     for kind, field in containers(pydantic.SecretStr, pydantic.SecretStr("card-7")):
         model = pydantic.create_model("Payment", field=(kind, ...))
         with pytest.raises(ValueError, match="field: .*secret as asterisks"):
-            round_trip(model, model(field=field))
+            encode(model(field=field))
+        with pytest.raises(ValueError, match="field: .*secret as asterisks"):
+            decoder(model)(model(field=field).model_dump_json().encode(), None)
+
+
+def test_a_secret_that_is_revealed_or_left_out_is_sent():
+    class Login(pydantic.BaseModel):
+        shown: pydantic.SecretStr
+        hidden: pydantic.SecretStr = pydantic.Field(exclude=True)
+        hint: str
+
+        @pydantic.field_serializer("shown", when_used="json")
+        def reveal(self, secret: pydantic.SecretStr) -> str:
+            return secret.get_secret_value()
+
+    class Account(Login):
+        token: pydantic.SecretStr
+
+    fields = {"shown": "a", "hidden": "b", "hint": "*" * 10}
+    assert json.loads(encode(Login(**fields))[0]) == {"shown": "a", "hint": "*" * 10}
+    with pytest.raises(ValueError, match="ann: token: .*secret as asterisks"):
+        encode({"ann": Account(**fields, token="c")})
 
 
 def test_a_job_that_would_change_is_not_pushed(sinew_client):
