@@ -62,6 +62,7 @@ if _typing.TYPE_CHECKING:
         Event,
         Found,
         Instance,
+        Instances,
         JobInfo,
         Lagged,
         LookupReport,
@@ -89,7 +90,8 @@ __version__ = _native.VERSION
 __all__ = [
     "Announcement", "Answer", "AppError", "Attempt", "Attention", "Bucket", "Cache", "CaughtUp", "Client", "Closed",
     "Conflict", "ConnectError", "Connection", "ConnectionEvent", "ConsumerInfo", "DeadLetters", "Demand", "Denied",
-    "Duplicate", "Ended", "Entry", "Error", "Event", "Feed", "Forked", "Found", "GiveUp", "Instance", "InvalidArgument",
+    "Duplicate", "Ended", "Entry", "Error", "Event", "Feed", "Forked", "Found", "GiveUp", "Instance", "Instances",
+    "InvalidArgument",
     "Job", "JobInfo", "JobLost", "Json", "Lagged", "Lock", "LockLost", "LookupReport", "Match", "Message", "NoProvider",
     "Node", "NotFound", "ObjectInfo", "Objects", "Overloaded", "Presence", "PresenceView", "Queue", "Receipt", "Reply",
     "Report", "Request", "Resumed", "Resync", "RetainedView", "Retry", "Runner", "ScheduleInfo", "Service",

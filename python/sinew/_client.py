@@ -488,15 +488,19 @@ class Client(Closing):
         """Announces a service that is reached by another protocol, or a name for the views of `presence`."""
         return Announcement(self._session, name, await self._run(_native.announce(self._native, name, options)))
 
-    async def lookup(self, name: str, timeout: _options.Time = 5.0) -> list[records.Instance]:
+    async def lookup(self, name: str, timeout: _options.Time = 5.0) -> records.Instances:
         """The instances of a service. Raises `NotFound` if there are none.
 
-        It waits for every member that may have the service. At the timeout it returns what it has found, and warns.
+        It waits for every member that may have the service. At the timeout it returns what it has found, and the
+        list's `complete` is false.
         """
-        return _instances(await self._run(_native.lookup(self._native, name, timeout)))
+        rows, missing, complete = await self._run(_native.lookup(self._native, name, timeout))
+        found = records.Instances(_instances(rows))
+        found.missing, found.complete = missing, complete
+        return found
 
     async def lookup_report(self, name: str, timeout: _options.Time = 5.0) -> records.LookupReport:
-        """Like `lookup`, but says whether the result is complete. Finding nothing is no error."""
+        """Like `lookup`, but finding nothing is no error."""
         rows, missing, complete = await self._run(_native.lookup_report(self._native, name, timeout))
         return records.LookupReport(_instances(rows), missing, complete)
 

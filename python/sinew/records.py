@@ -185,6 +185,13 @@ class Instance:
     """Tells apart the clients that share the identity `provider`."""
 
 
+class Instances(list[Instance]):
+    """The providers that a lookup has found. `missing` and `complete` are those of a `LookupReport`."""
+
+    missing: list[str]
+    complete: bool
+
+
 @dataclass(frozen=True)
 class LookupReport:
     """The providers of a service, and the nodes that may have further ones."""

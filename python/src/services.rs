@@ -1,7 +1,7 @@
 //! Announcing and finding services.
 
 use pyo3::prelude::*;
-use sinew_client::{LookupError, Service, ServiceEvent};
+use sinew_client::{LookupError, LookupReport, Service, ServiceEvent};
 
 use crate::arguments::{Options, configure, flag, metadata, time, unknown};
 use crate::calls::missing_nodes;
@@ -30,8 +30,8 @@ pub(crate) fn announce(client: &Client, name: &str, options: &Options<'_>) -> Py
 pub(crate) fn lookup(client: &Client, name: String, timeout: &Bound<'_, PyAny>) -> PyResult<Operation> {
     let deadline = time(timeout)?;
     client.operation(|client| async move {
-        match client.lookup_within(&name, deadline).await {
-            Ok(instances) => Ok(value(instance_rows(instances))),
+        match client.lookup_marked(&name, deadline).await {
+            Ok(report) => Ok(value(report_row(report))),
             Err(error @ (LookupError::NotFound | LookupError::NoPeers)) => {
                 Err(Failure::from(error).followed_by(&missing_nodes(&client, &name).await))
             }
@@ -40,15 +40,16 @@ pub(crate) fn lookup(client: &Client, name: String, timeout: &Bound<'_, PyAny>) 
     })
 }
 
-/// Gives the instances, the missing nodes, and whether the result is complete.
 #[pyfunction]
 pub(crate) fn lookup_report(client: &Client, name: String, timeout: &Bound<'_, PyAny>) -> PyResult<Operation> {
     let deadline = time(timeout)?;
-    client.operation(|client| async move {
-        let report = client.lookup_report(name, deadline).await?;
-        let missing: Vec<_> = report.missing.iter().map(ToString::to_string).collect();
-        Ok(value((instance_rows(report.providers), missing, report.complete)))
-    })
+    client.operation(|client| async move { Ok(value(report_row(client.lookup_report(name, deadline).await?))) })
+}
+
+/// The instances, the missing nodes, and whether the result is complete.
+fn report_row(report: LookupReport) -> (Vec<InstanceRow>, Vec<String>, bool) {
+    let missing = report.missing.iter().map(ToString::to_string).collect();
+    (instance_rows(report.providers), missing, report.complete)
 }
 
 type InstanceRow = (String, String, String, String, Vec<(String, String)>, u64);

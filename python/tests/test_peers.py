@@ -32,11 +32,13 @@ def test_a_lookup_names_the_silent_node_and_waits_for_it(start, meeting_point, c
 
         report = client.lookup_report("robot.name", timeout=0.2)
         assert (len(report.providers), report.missing, report.complete) == (1, [node], False)
-        assert len(client.lookup("robot.name", timeout=0.2)) == 1
+        found = client.lookup("robot.name", timeout=0.2)
+        assert (found, found.missing, found.complete) == (report.providers, [node], False)
 
         threading.Timer(1, robot.send_signal, [signal.SIGCONT]).start()
         report = client.lookup_report("robot.name", timeout=PATIENCE)
         assert (len(report.providers), report.missing, report.complete) == (2, [], True)
+        assert client.lookup("robot.name", timeout=PATIENCE).complete
         wait_until(lambda: "the lookup may be incomplete" in caplog.text)
 
 

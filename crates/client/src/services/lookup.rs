@@ -86,9 +86,14 @@ impl Client {
         name: impl AsRef<str> + Send,
         deadline: Duration,
     ) -> Result<Vec<ServiceInstance>, LookupError> {
-        let name = name.as_ref();
-        let Answer { outcome, missing, .. } = self.ask_for_instances(name, deadline).await?;
-        let instances = instances_of(outcome, deadline)?;
+        self.lookup_marked(name.as_ref(), deadline).await.map(|report| report.providers)
+    }
+
+    /// [`Client::lookup_within`] for Python, whose list can say whether it is complete.
+    #[doc(hidden)]
+    pub async fn lookup_marked(&self, name: &str, deadline: Duration) -> Result<LookupReport, LookupError> {
+        let Answer { outcome, missing, is_complete } = self.ask_for_instances(name, deadline).await?;
+        let providers = instances_of(outcome, deadline)?;
 
         if !missing.is_empty() && self.may_warn_of_lookup() {
             let nodes: Vec<_> = missing.iter().map(PeerId::short).collect();
@@ -98,7 +103,7 @@ impl Client {
                 "the lookup may be incomplete, because nodes have not answered"
             );
         }
-        Ok(instances)
+        Ok(LookupReport { providers, missing, complete: is_complete })
     }
 
     /// Like [`Client::lookup_within`], but also says whether the result is complete, and names the missing nodes.
