@@ -582,21 +582,29 @@ class Client(Closing):
     async def wait_closed(self) -> None:
         """Keeps a program that only serves alive until the client is closed.
 
-        Raises if it gives up reconnecting, or if the node refuses a procedure that the decorator `serve` has offered.
+        Raises if it gives up reconnecting, if the node refuses a procedure that the decorator `serve` has offered, or
+        if a runner fails for which nobody waits.
         On SIGTERM it finishes the open calls and raises `SystemExit`, unless the program handles that signal.
         """
         async with self.events() as events, Termination(self._session.style, events._source.close):
-            session, wake = self._session, events._source.close
-            session.on_refusal.add(wake)
+            session = self._session
+            failures: list[BaseException] = []
+
+            def wake(failure: BaseException) -> None:
+                failures.append(failure)
+                events._source.close()
+
+            session.on_failure.add(wake)
             try:
-                if not session.is_closed and session.refusal is None:
+                failures += session.failures.values()
+                if not session.is_closed and not failures:
                     async for event in events:
                         if event.kind == "lost":
                             raise ConnectError(event.text)
             finally:
-                session.on_refusal.discard(wake)
-            if session.refusal is not None:
-                raise session.refusal
+                session.on_failure.discard(wake)
+            if failures:
+                raise failures[0]
 
     async def close(self) -> None:
         """Answers the open calls, sends what is queued, disconnects, and stops an embedded node.

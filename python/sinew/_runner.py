@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
 import inspect
 import traceback
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any
 
 from . import _codec, _marks, _native, _pulse, _rows, _signals, _trace
@@ -14,8 +15,8 @@ from ._executing import Threads, until_ended
 from ._hooks import Hook, around, is_function
 from ._log import log
 from ._session import Session
-from ._waiting import ASYNCIO, Closing, in_turns, start_task
-from .errors import ConnectError, Denied, GiveUp, Retry
+from ._waiting import ASYNCIO, Closing, block, in_turns, start_task
+from .errors import ConnectError, Denied, Error, GiveUp, Retry
 from .options import RunOptions, WorkOptions
 from .records import StoredMessage
 
@@ -146,6 +147,8 @@ class Runner(Closing):
         self._session = session
         self._name = name
         self._handler = _Handler(name, function, session.handler_hooks)
+        self._waits: set[object] = set()
+        self._has_raised = False
         if self._handler.is_async and session.style is not ASYNCIO:
             raise TypeError(f"the handler of {name} is `async def`, which needs the client of sinew.connect")
 
@@ -158,11 +161,16 @@ class Runner(Closing):
 
     async def wait_closed(self) -> None:
         """Waits until it has stopped and finished its jobs. Raises if it has lost its queue or its permission."""
+        self._waits.add(wait := self._runner.ended())
         try:
-            await self._session.run(self._runner.ended())
-        except (ConnectError, Denied):
-            if not self._session.is_closed:
+            await self._session.run(wait)
+        except Error as error:
+            self._has_raised = True
+            self._session.failures.pop(self, None)
+            if not (self._session.is_closed and isinstance(error, ConnectError | Denied)):
                 raise
+        finally:
+            self._waits.discard(wait)
 
     async def close(self) -> None:
         """Stops, and waits for the running jobs. If that wait is interrupted, they fail."""
@@ -183,7 +191,7 @@ class Runner(Closing):
         else:
             limit = (options.get("concurrency") or 1) + (_MAX_OVERDUE_THREADS if options.get("time_limit") else 0)
             try:
-                Threads(self._name, in_turns(self._attempts), self._handler.execute, limit).add()
+                Threads(self._name, self._reader_for_threads(), self._handler.execute, limit).add()
             except BaseException:
                 self._abandon()
                 raise
@@ -212,10 +220,32 @@ class Runner(Closing):
         try:
             while attempt := self._attempts.take() or await ASYNCIO.run(self._attempts.next()):
                 start_task(self._execute_in_task(attempt))
+            with self._passing_on_failure():
+                await ASYNCIO.run(self._runner.ended())
         except BaseException:
             # The event loop is ending.
             self._abandon()
             raise
+
+    def _reader_for_threads(self) -> Callable[[], Any]:
+        take = in_turns(self._attempts)
+
+        def read() -> Any:
+            if (attempt := take()) is None and self in self._session.offers:
+                with self._passing_on_failure():
+                    block(self._runner.ended())
+            return attempt
+
+        return read
+
+    @contextlib.contextmanager
+    def _passing_on_failure(self) -> Iterator[None]:
+        """A program that waits only for its client must not look healthy while it takes no jobs."""
+        try:
+            yield
+        except Error as error:
+            if self in self._session.offers and not self._waits and not self._has_raised:
+                self._session.fail(self, error)
 
     async def _execute_in_task(self, attempt: _native.Attempt) -> None:
         await until_ended(attempt, self._handler.execute(attempt))

@@ -193,9 +193,7 @@ class Serving(Announcement):
 
     def _refuse(self, error: BaseException) -> None:
         log.error("cannot serve %s: %s", self.name, error)
-        self._session.refusal = self._session.refusal or error
-        for wake in self._session.on_refusal:
-            wake()
+        self._session.fail(self, error)
         self._abandon()
 
     def _execute_calls(self) -> None:

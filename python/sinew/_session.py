@@ -61,13 +61,19 @@ class Session:
         self.native, self.style, self.run = native, style, style.run
         self.offers: set[Offer] = set()
         self.locks: set[_native.Lock] = set()
-        self.refusal: BaseException | None = None
-        self.on_refusal: set[Callable[[], None]] = set()
+        self.failures: dict[Offer, BaseException] = {}
+        self.on_failure: set[Callable[[BaseException], None]] = set()
         self.handler_hooks: list[_hooks.Hook] = []
         self.handler_loop: Callable[[], asyncio.AbstractEventLoop] | None = None
         """Gives a blocking client an event loop for `async def` handlers. Only the fixture for pytest sets it."""
         self.is_closed = False
         sessions.add(self)
+
+    def fail(self, offer: Offer, error: BaseException) -> None:
+        """Lets `Client.wait_closed` raise the error of an offer that has ended in the background."""
+        self.failures[offer] = error
+        for wake in list(self.on_failure):
+            wake(error)
 
     async def within(self, timeout: _options.Time | None, operation: _native.Operation[T]) -> T:
         if timeout is not None:

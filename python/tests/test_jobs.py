@@ -212,6 +212,22 @@ def test_a_runner_ends_with_its_queue(sinew_client: Client) -> None:
         runner.wait_closed()
 
 
+@pytest.mark.parametrize("is_async", [False, True])
+async def test_a_runner_that_has_ended_fails_the_wait_of_its_client(client: sinew.Client, is_async: bool) -> None:
+    async def handle(job: str) -> None: ...
+
+    runner = await client.queue("jobs").runner(handle if is_async else print)
+    await client.queue("jobs").remove()
+    with pytest.raises(sinew.NotFound):
+        await asyncio.wait_for(client.wait_closed(), PATIENCE)
+
+    # A program that has caught the runner's own error may go on.
+    with pytest.raises(sinew.NotFound):
+        await runner.wait_closed()
+    with pytest.raises(TimeoutError):
+        await asyncio.wait_for(client.wait_closed(), 0.1)
+
+
 def test_the_command_stores_its_stderr_and_has_a_time_limit(sinew_client: Client) -> None:
     sinew_client.queue("jobs").push("a", key="ann")
     work = ["queue", "work", "jobs", "--count=1", "--json", "--max-deliveries=2"]
