@@ -20,7 +20,7 @@ from collections.abc import (
 )
 from typing import TYPE_CHECKING, Any, TypeVar, Unpack, overload
 
-from . import _codec, _marks, _native, _node, _session
+from . import _codec, _marks, _native, _node, _session, _sigterm
 from ._arguments import as_list
 from ._codec import BYTES, NOTHING
 from ._feeds import Demand, Feed, Subscription
@@ -693,7 +693,9 @@ async def _connect(style: Style, destination: Any, options: dict[str, Any], node
     program = re.sub(r"[^\w.-]", "?", os.path.basename(sys.argv[0] if sys.argv else ""), flags=re.ASCII)[:100]
     program = "python" if program[:1] in ("", "-") else program
     native = await style.run(_native.connect(destination, program, options))
-    return Client(Session(native, style), options["close_timeout"], options["send_timeout"], node)
+    session = Session(native, style)
+    _sigterm.deliver_first()
+    return Client(session, options["close_timeout"], options["send_timeout"], node)
 
 
 async def open_connected(style: Style, servers: str | Sequence[str] | None, options: _options.ConnectOptions) -> Client:

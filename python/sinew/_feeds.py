@@ -161,6 +161,7 @@ class Subscription(Feed[Message]):
 
     def _report_gap(self, missed: int) -> None:
         """The number is 0 after a reconnect, when it is unknown."""
+        self._missed += missed
         self._report(records.Lagged(missed) if missed else records.Resumed())
 
     async def __anext__(self) -> Message:

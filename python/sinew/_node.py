@@ -68,7 +68,7 @@ class Node:
         self._discarded = self._stranded = 0
         self._pid = os.getpid()
         _session.nodes.add(self)
-        _sigterm.close_nodes_first()
+        _sigterm.deliver_first()
 
     def __repr__(self) -> str:
         return f"<sinew.Node {self.name} at {self.url}>"

@@ -108,7 +108,7 @@ def _restore(keep_sigterm: bool = False, is_second: bool = False) -> None:
         if handler is not None and signal.getsignal(number) is _on_signal:
             signal.signal(number, handler)
             if number == signal.SIGTERM and not is_second:
-                _sigterm.close_nodes_first()
+                _sigterm.deliver_first()
 
 
 def _in_child() -> None:

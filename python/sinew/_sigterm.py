@@ -1,5 +1,7 @@
 """Lets the embedded nodes deliver their messages before a SIGTERM that the program does not handle ends it.
 
+In a child of `multiprocessing` the clients do so too, because the signal is how a `Pool` ends after its tasks.
+
 The handler is in Rust, where it also runs during a long call into C. For Python, the signal keeps its default action.
 """
 
@@ -23,10 +25,11 @@ _ACTION_BYTES = 512
 _own_action: bytes | None = None
 
 
-def close_nodes_first() -> None:
-    """Call it when a node has started, and when the signal has got its default action back."""
+def deliver_first() -> None:
+    """Call it when a node or a client has started, and when the signal has got its default action back."""
     global _own_action
-    if not _session.nodes or signal.getsignal(signal.SIGTERM) != signal.SIG_DFL:
+    sessions = list(_session.sessions) if _session.is_multiprocessing_child() else []
+    if not (_session.nodes or sessions) or signal.getsignal(signal.SIGTERM) != signal.SIG_DFL:
         return
 
     sigaction, action = ctypes.CDLL(None).sigaction, ctypes.create_string_buffer(_ACTION_BYTES)
@@ -39,6 +42,8 @@ def close_nodes_first() -> None:
 
     for node in list(_session.nodes):
         node._node.close_on_sigterm()
+    for session in sessions:
+        session.native.flush_on_sigterm()
 
     if _own_action is None:
         sigaction(signal.SIGTERM, None, action)

@@ -1,5 +1,7 @@
 //! The connection.
 
+use std::sync::Arc;
+
 use futures::{FutureExt, StreamExt};
 use pyo3::prelude::*;
 use sinew::Destination;
@@ -10,12 +12,13 @@ use crate::failure::Failure;
 use crate::marks;
 use crate::operation::{Operation, Outcome};
 use crate::process::Owned;
+use crate::sigterm;
 use crate::source::Source;
 use crate::value::{made, none, value};
 
 #[pyclass(frozen, module = "sinew._native")]
 #[derive(Debug)]
-pub(crate) struct Client(Owned<sinew_client::Client>);
+pub(crate) struct Client(Arc<Owned<sinew_client::Client>>);
 
 /// `destination` has the values of the command's flags `--server`, `--context`, `--realm` and `--identity`.
 #[pyfunction]
@@ -33,7 +36,7 @@ pub(crate) fn connect(
     Operation::spawned(async move {
         let client = builder.reconnect(reconnect).connect().await?;
         tokio::spawn(client.events().for_each(|event| async move { log(&event) }));
-        Ok(made(|_| Ok(Client(Owned::new(client)?))))
+        Ok(made(|_| Ok(Client(Arc::new(Owned::new(client)?)))))
     })
 }
 
@@ -160,8 +163,18 @@ impl Client {
         self.operation(|client| async move { flushed(&client, client.flush().await) })
     }
 
+    /// Lets SIGTERM flush the client before it ends the process.
+    fn flush_on_sigterm(&self) -> PyResult<()> {
+        Ok(sigterm::flush_first(&self.0)?)
+    }
+
     fn close(&self) -> PyResult<Operation> {
         let client = self.sdk()?.clone();
-        Operation::detached(async move { flushed(&client, client.close().await) })
+        let postponed = sigterm::postpone_for_client();
+        Operation::detached(async move {
+            let closed = client.close().await;
+            drop(postponed);
+            flushed(&client, closed)
+        })
     }
 }

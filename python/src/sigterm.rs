@@ -1,9 +1,9 @@
-//! Closes the embedded nodes before SIGTERM ends the process.
+//! Flushes clients and closes the embedded nodes before SIGTERM ends the process.
 //!
 //! A handler in Python would not do. It cannot run during a long call into C, so the signal would no longer end such
 //! a program. Python does not see this handler, and replaces it if the program sets one of its own.
 
-use std::io::{self, Read};
+use std::io::{self, Read, Write};
 use std::os::unix::net::UnixStream;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock, OnceLock, Weak};
@@ -15,14 +15,18 @@ use parking_lot::Mutex;
 use pyo3::prelude::*;
 use signal_hook::consts::SIGTERM;
 use signal_hook::{flag, low_level};
+use sinew_client::{Client, FlushError};
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
-use crate::process::spawn;
+use crate::process::{Owned, spawn};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// How long the nodes may deliver their messages, and when the process ends in any case.
+/// How long the clients may flush.
+const FLUSH_TIME: Duration = Duration::from_secs(5);
+
+/// How long the nodes may then deliver their messages, and when the process ends in any case.
 const CLOSE_TIME: Duration = Duration::from_secs(5);
 const EXIT_TIME: Duration = Duration::from_secs(6);
 
@@ -38,6 +42,8 @@ pub(crate) type Running = Mutex<Option<sinew_node::Node>>;
 
 #[derive(Debug, Default)]
 struct Watch {
+    clients: Mutex<Vec<Weak<Owned<Client>>>>,
+    flushing: TaskTracker,
     nodes: Mutex<Vec<Weak<Running>>>,
     closing: TaskTracker,
 }
@@ -45,17 +51,31 @@ struct Watch {
 /// Call it only while SIGTERM has its default action. The interpreter's lock keeps two threads from doing so at once.
 pub(crate) fn close_first(node: &Arc<Running>) -> io::Result<()> {
     let watch = WATCH.load_full().map_or_else(Watch::start, Ok)?;
-
-    let mut nodes = watch.nodes.lock();
-    let node = Arc::downgrade(node);
-    nodes.retain(|known| known.strong_count() > 0 && !known.ptr_eq(&node));
-    nodes.push(node);
+    register(&watch.nodes, node);
     Ok(())
+}
+
+/// Like [`close_first`], for a client.
+pub(crate) fn flush_first(client: &Arc<Owned<Client>>) -> io::Result<()> {
+    let watch = WATCH.load_full().map_or_else(Watch::start, Ok)?;
+    register(&watch.clients, client);
+    Ok(())
+}
+
+fn register<T>(all: &Mutex<Vec<Weak<T>>>, one: &Arc<T>) {
+    let (mut all, one) = (all.lock(), Arc::downgrade(one));
+    all.retain(|known| known.strong_count() > 0 && !known.ptr_eq(&one));
+    all.push(one);
 }
 
 /// For a node that the program closes itself: SIGTERM waits until the token is dropped.
 pub(crate) fn postpone() -> Option<TaskTrackerToken> {
     WATCH.load().as_ref().map(|watch| watch.closing.token())
+}
+
+/// The same for a client, if SIGTERM flushes clients. A worker of a `Pool` often gets the signal while it exits.
+pub(crate) fn postpone_for_client() -> Option<TaskTrackerToken> {
+    WATCH.load().as_ref().filter(|watch| !watch.clients.lock().is_empty()).map(|watch| watch.flushing.token())
 }
 
 /// Called in a forked child, which has no nodes yet.
@@ -98,22 +118,49 @@ impl Watch {
             }
         }
         ENDS_AT_ONCE.store(true, Ordering::SeqCst);
-        let deadline = Instant::now() + EXIT_TIME;
 
         // The program must not go on with a closing node, or exit under it. So a thread takes the interpreter's lock.
-        let _no_thread = thread::Builder::new().spawn(|| Python::try_attach(|_| thread::sleep(2 * EXIT_TIME)));
+        let _no_thread =
+            thread::Builder::new().spawn(|| Python::try_attach(|_| thread::sleep(2 * (FLUSH_TIME + EXIT_TIME))));
         thread::sleep(POLL_INTERVAL);
+
+        let clients = self.clients.lock().clone();
+        for client in clients.iter().filter_map(|client| client.upgrade()?.get().ok().cloned()) {
+            let _detached = spawn(self.flushing.track_future(flush(client)));
+        }
+        if !wait_for(&self.flushing, FLUSH_TIME) {
+            tell_loss(FlushError::Timeout(FLUSH_TIME));
+        }
 
         let nodes = std::mem::take(&mut *self.nodes.lock());
         for node in nodes.iter().filter_map(|node| node.upgrade()?.lock().take()) {
             let _detached = spawn(self.closing.track_future(node.close_within(CLOSE_TIME)));
         }
 
-        while !self.closing.is_empty() && Instant::now() < deadline {
-            thread::sleep(POLL_INTERVAL);
-        }
+        wait_for(&self.closing, EXIT_TIME);
         end_process();
     }
+}
+
+async fn flush(client: Client) {
+    match client.flush().await {
+        Ok(()) | Err(FlushError::Closed) => {}
+        Err(error) => tell_loss(error),
+    }
+}
+
+/// Python's logging cannot run any more.
+fn tell_loss(error: FlushError) {
+    let _is_closed = writeln!(io::stderr(), "sinew: at SIGTERM: {error}");
+}
+
+/// Returns whether all tasks have ended in time.
+fn wait_for(tasks: &TaskTracker, limit: Duration) -> bool {
+    let deadline = Instant::now() + limit;
+    while !tasks.is_empty() && Instant::now() < deadline {
+        thread::sleep(POLL_INTERVAL);
+    }
+    tasks.is_empty()
 }
 
 fn end_process() {
