@@ -55,6 +55,18 @@ impl List {
         Self::from_lines(lines)
     }
 
+    /// `rules`, with the fields `via`, `explicit` and `replies` of the line `id` and of the roles that it includes.
+    /// No flag of a command sets these fields, so a command that replaces the line must not drop them.
+    #[must_use]
+    pub fn with_terms_of(&self, id: &str, mut rules: Rules) -> Rules {
+        let rules_of = |id: &str| self.get(id)?.1.rules();
+        if let Some(old) = rules_of(id) {
+            let parts = old.included.iter().filter_map(|role| rules_of(&format!("roles.{role}")));
+            rules.keep_terms(&parts.fold(old.terms.clone(), |terms, part| terms.inherit(&part.terms)));
+        }
+        rules
+    }
+
     /// `wanted`, with a number added if a node's line has that name. Nodes choose their own names, so these may repeat.
     pub fn free_node_name(&self, wanted: &Name) -> Result<Name, Error> {
         let (mut name, mut suffix) = (wanted.clone(), 1);

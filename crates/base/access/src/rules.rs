@@ -249,6 +249,26 @@ impl Rules {
         Ok(self)
     }
 
+    /// Takes over `via`, `explicit` and `replies` from the terms of a line that these rules replace.
+    pub(crate) fn keep_terms(&mut self, old: &Terms) {
+        self.terms.is_explicit |= old.is_explicit;
+        self.terms.replies = self.terms.replies.or(old.replies);
+
+        // A line has room for one `via`, so it gets the listeners that all the old ones accept.
+        let accepts = |line: &[String], listener: &str| {
+            line.iter().any(|own| own == listener || listener.split(':').next() == Some(own.as_str()))
+        };
+        let mut common: Vec<String> = Vec::new();
+        for listener in old.via.iter().flatten() {
+            if !common.contains(listener) && old.via.iter().all(|line| accepts(line, listener)) {
+                common.push(listener.clone());
+            }
+        }
+        if self.terms.via.is_empty() && !old.via.is_empty() {
+            self.terms.via.push(common);
+        }
+    }
+
     /// Adds the rules of a role, which must not include others.
     #[must_use]
     pub fn include(mut self, role: Name) -> Self {

@@ -50,6 +50,7 @@ fn client(grant: &Grant, rules: Rules, credential: Credential, before: &List, na
     let flags = &grant.rules;
     let rules = if grant.role.is_some() { rights::over_role(rules, flags)? } else { rules };
     let rules = consumers::of_client(rules, flags, before, name, grant.role.as_ref())?;
+    let rules = before.with_terms_of(&format!("clients.{name}"), rules);
 
     let plain = grant.plain && !matches!(credential, Credential::Key(_));
     Ok(Client { credential, rotation: None, user: None, role: grant.role.clone(), rules, plain })

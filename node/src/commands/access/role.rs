@@ -23,6 +23,7 @@ pub(super) async fn run(name: &Name, flags: &RuleFlags, plain: bool, invocation:
     operator.confirm_patterns(&rules.warnings())?;
     let mut edit = operator.edit(format!("role {name}"))?;
     let rules = consumers::of_role(rules, flags, &edit.list, name)?;
+    let rules = edit.list.with_terms_of(&format!("roles.{name}"), rules);
     edit.list = if plain { edit.list.anonymous_role(&rules, true) } else { edit.list.role(name, &rules) }?;
     operator.commit(edit).await?.print(invocation.output)
 }
