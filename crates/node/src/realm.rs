@@ -202,10 +202,10 @@ impl Realm {
     }
 
     /// See [`Mesh::deliver`].
-    pub(crate) async fn deliver(&self, closing: Option<Closing>, usual: Duration, longest: Duration) -> u64 {
+    pub(crate) async fn deliver(&self, closing: Option<Closing>, usual: Duration, longest: Duration) -> (u64, u64) {
         match self.others.as_ref().zip(closing) {
             Some((others, closing)) => others.mesh.deliver(closing, usual, longest).await,
-            None => 0,
+            None => (0, 0),
         }
     }
 

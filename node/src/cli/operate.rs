@@ -79,7 +79,7 @@ pub(crate) struct Clients {
 
 const DRAIN_HELP: &str = "\
 Works like SIGTERM, also from another host: the node refuses new clients, delivers queued messages, closes its connections \
-and exits. Exit code 3 if it has not exited in time; it keeps draining.
+and exits. Exit code 3 if it had to discard messages, or if it has not exited in time and keeps draining.
 
 Examples:
   sinew drain

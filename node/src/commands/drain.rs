@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use anyhow::bail;
+use futures::FutureExt;
+use futures::future::try_join;
 use indicatif::ProgressBar;
 use serde::de::IgnoredAny;
-use serde_json::{Value, json};
-use sinew_observe::api::MayStop;
+use serde_json::json;
+use sinew_observe::api::{Drained, MayStop};
 use sinew_replica::Retirement;
 use tokio::time::{Instant, sleep};
 
@@ -33,24 +35,35 @@ pub(crate) async fn run(drain: Drain, common: Common, output: Output) -> anyhow:
         output.say_always(format_args!("warning: {reason}. Keep this node's data directory, and start it again"));
     }
 
-    match admin::post::<Value>(&admin, "/api/v1/drain", common.timeout()).await? {
-        (202, _) => {}
-        (501, _) if drain.retire => {
-            bail!("the node is embedded, and keeps running: stop its program cleanly to finish the retirement")
-        }
-        (status, answer) => bail!("{}: status {status}: {answer}", admin.address),
-    }
     let bar = output.shows_progress().then(ProgressBar::new_spinner);
-    let ended = tokio::time::timeout(drain.wait, ended(&admin, common.timeout(), bar.as_ref())).await;
+    let draining = try_join(request(&admin, drain.retire), ended(&admin, common.timeout(), bar.as_ref()).map(Ok));
+    let ended = tokio::time::timeout(drain.wait, draining).await;
     if let Some(bar) = bar {
         bar.finish_and_clear();
     }
-    if ended.is_err() {
+    let Ok(ended) = ended else {
         let words = format!("{}: the node drains, and has not ended within {:?}", admin.address, drain.wait);
         return Err(failure(Code::TimedOut, words));
+    };
+
+    let (Drained { discarded }, ()) = ended?;
+    output.result(&json!({ "node": node, "drained": true, "discarded": discarded }), "drained")?;
+    if let Some(count @ 1..) = discarded {
+        let words = format!("the node has ended, but has discarded messages: {count}. Its log says why");
+        return Err(failure(Code::TimedOut, words));
     }
-    output.result(&json!({ "node": node, "drained": true }), "drained")?;
     Ok(Code::Ok)
+}
+
+/// Starts the drain, and waits for its outcome. A node of release 0.2.0 answers at once, and without one.
+async fn request(admin: &Admin, retires: bool) -> anyhow::Result<Drained> {
+    match admin::post::<Verbatim<Drained>>(admin, "/api/v1/drain?wait", Duration::MAX).await? {
+        (200 | 202, answer) => Ok(*answer),
+        (501, _) if retires => {
+            bail!("the node is embedded, and keeps running: stop its program cleanly to finish the retirement")
+        }
+        (status, answer) => bail!("{}: status {status}: {}", admin.address, answer.json),
+    }
 }
 
 /// Returns when the store no longer needs the node. A copy may take any time, and all else up to `patience`.

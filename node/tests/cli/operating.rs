@@ -189,9 +189,27 @@ async fn a_drained_node_says_goodbye_and_ends() -> Result<()> {
     let mut subscriber = Running::start(&["bench", "sub", "a", "--server", &server])?;
     subscriber.ready().await?;
     let drained = sinew(&["drain", "--admin", &admin, "--json"]).await?.ok()?;
-    assert_eq!(drained, [json!({ "node": id, "drained": true })]);
+    assert_eq!(drained, [json!({ "node": id, "drained": true, "discarded": 0 })]);
     assert_eq!(node.ended().await?, Some(0));
     assert_eq!(subscriber.end().await?, Some(5), "its connection has ended");
+    Ok(())
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_drain_fails_if_the_node_has_discarded_messages() -> Result<()> {
+    let silent = std::net::UdpSocket::bind("127.0.0.1:0")?;
+    let realm = format!("/ip4/127.0.0.1/udp/{}/quic-v1", silent.local_addr()?.port());
+    let flags = ["--mesh", "/ip4/127.0.0.1/udp/0/quic-v1", "--bootstrap", &realm, "--set", "drain_timeout=1s"];
+    let node = Node::start(&flags).await?;
+    let server = node.url("quic");
+    sinew(&["pub", "alarm", "fire", "--timeout=60s", "--server", &server]).await?;
+    sinew(&["pub", "saved", "value", "--retain", "--server", &server]).await?;
+
+    let drained = sinew(&["drain", "--json", "--admin", &node.admin_address()?.to_string()]).await?;
+    let result: Value = serde_json::from_str(&drained.stdout)?;
+    assert_eq!((drained.code, &result["discarded"]), (Some(3), &json!(1)), "{drained:?}");
+    assert_eq!(node.ended().await?, Some(0), "a supervisor would restart it");
     Ok(())
 }
 

@@ -60,7 +60,8 @@ class Host(Node):
     def retire(self) -> None:
         self.tell("retires")
         done = self.admin("drain", "--retire", "--admin-token=" + (self.directory / "admin-token").read_text().strip())
-        if done.returncode != 0:
+        # The checks judge whether the node was allowed to discard these messages.
+        if done.returncode != 0 and "has discarded messages" not in done.stderr:
             raise Failed(f"sinew drain --retire on {self.name}: {done.stderr.strip()}")
 
         self.process.end(PATIENCE_SECS)

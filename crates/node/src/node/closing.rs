@@ -192,7 +192,9 @@ impl Node {
         self.retained.hand_over(mesh, for_heir).await;
 
         let usual = left(Step::Links).saturating_sub(GOODBYES);
-        let undelivered = self.handles.realm.deliver(closing, usual, longest_left().saturating_sub(GOODBYES)).await;
+        let (unconfirmed, values_at_risk) =
+            self.handles.realm.deliver(closing, usual, longest_left().saturating_sub(GOODBYES)).await;
+        let undelivered = unconfirmed + values_at_risk;
         if undelivered > 0 {
             warn!(messages = undelivered, "the node stops with messages that other nodes have not confirmed");
         }
@@ -210,6 +212,11 @@ impl Node {
             warn!(cut, "the drain timed out with messages still queued for clients");
         }
         let discarded = never_sent + undelivered + u64::from(!is_uplink_empty);
+        if let Some(admin) = &self.admin {
+            // The next run passes on the retained values that are saved.
+            let lost = if are_saved { plain + unconfirmed + u64::from(!is_uplink_empty) } else { discarded };
+            admin.report_drain(lost.max(stranded));
+        }
         Closed { discarded: discarded.max(stranded), stranded, cut }
     }
 

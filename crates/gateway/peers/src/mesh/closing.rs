@@ -65,8 +65,8 @@ impl Mesh {
 
     /// [Flushes](Self::flush) for up to `usual`, and for up to `longest` while links are being opened or data is moving.
     /// Then it discards the rest and tells the subscribers. Returns the number of messages that may not have arrived,
-    /// counted once for each node, plus the retained values that may be lost.
-    pub async fn deliver(&self, closing: Closing, usual: Duration, longest: Duration) -> u64 {
+    /// counted once for each node, and the number of retained values that may be lost.
+    pub async fn deliver(&self, closing: Closing, usual: Duration, longest: Duration) -> (u64, u64) {
         let notice_time = longest / NOTICE_SHARE;
         self.flush_patiently(usual, longest - notice_time).await;
 
@@ -91,7 +91,7 @@ impl Mesh {
         };
         let _timed_out = timeout(notice_time, told).await;
 
-        let mut discarded = values as u64;
+        let mut discarded = 0;
         let mut gaps = Gaps::new();
         for remote in &remotes {
             let undelivered = remote.undelivered();
@@ -101,7 +101,7 @@ impl Mesh {
         if let Some(gaps) = gaps.to_tag() {
             self.set_tag(Tag::Gaps, Some(gaps));
         }
-        discarded
+        (discarded, values as u64)
     }
 
     async fn flush_patiently(&self, usual: Duration, longest: Duration) {

@@ -36,6 +36,8 @@ pub(crate) struct Caller {
     slot: Mutex<Option<OwnedSemaphorePermit>>,
     /// Its request is being handled.
     served: AtomicBool,
+    /// It waits for the end of a drain, which has a time limit of its own.
+    is_ageless: AtomicBool,
     since: Instant,
     /// When it last read a frame, in milliseconds after `since`; 0 if it is not a viewer.
     last_read: AtomicU64,
@@ -47,6 +49,7 @@ impl Caller {
         Self {
             slot: Mutex::new(None),
             served: AtomicBool::new(false),
+            is_ageless: AtomicBool::new(false),
             since: Instant::now(),
             last_read: AtomicU64::new(0),
             evicted: Notify::new(),
@@ -69,6 +72,11 @@ impl Caller {
         self.record_read();
     }
 
+    /// Keeps the connection, with its slot, until the server stops or the client leaves.
+    pub(crate) fn outlive_max_age(&self) {
+        self.is_ageless.store(true, Ordering::Relaxed);
+    }
+
     pub(crate) fn is_viewer(&self) -> bool {
         self.last_read.load(Ordering::Relaxed) > 0
     }
@@ -87,6 +95,7 @@ impl Caller {
     /// When the connection expires: at its maximum age or, for a viewer, at its read timeout.
     fn deadline(&self, config: &AdminConfig) -> Instant {
         match self.last_read.load(Ordering::Relaxed) {
+            0 if self.is_ageless.load(Ordering::Relaxed) => Instant::now() + config.max_age,
             0 => self.since + config.max_age,
             last_read => self.since + Duration::from_millis(last_read) + config.viewer_silence,
         }

@@ -38,6 +38,7 @@ use self::listener::Listener;
 pub use self::pass::LocalPass;
 use self::route::metrics_page;
 pub use self::route::{Query, Route, RouteError};
+use crate::api::Drained;
 use crate::{Health, Registry, Scope, Viewers};
 
 /// The built-in paths, listed in the 404 response.
@@ -98,6 +99,7 @@ impl fmt::Debug for Views {
 pub struct Admin<Address = SocketAddr> {
     address: Address,
     drain: watch::Sender<bool>,
+    drained: watch::Sender<Option<Drained>>,
     stop: watch::Sender<bool>,
     task: tokio::task::JoinHandle<()>,
 }
@@ -109,6 +111,7 @@ struct Sources {
     views: Views,
     answer_timeout: Duration,
     drain: watch::Sender<bool>,
+    drained: watch::Receiver<Option<Drained>>,
     stopped: watch::Receiver<bool>,
 }
 
@@ -164,9 +167,17 @@ impl<Address> Admin<Address> {
     ) -> Self {
         let (stop, stopped) = watch::channel(false);
         let drain = watch::Sender::new(false);
+        let (drained, outcome) = watch::channel(None);
         let answer_timeout = config.answer_timeout;
-        let sources =
-            Sources { registry, health, views, answer_timeout, drain: drain.clone(), stopped: stopped.clone() };
+        let sources = Sources {
+            registry,
+            health,
+            views,
+            answer_timeout,
+            drain: drain.clone(),
+            drained: outcome,
+            stopped: stopped.clone(),
+        };
 
         let mut routes = routes(Arc::new(sources)).layer(from_fn_with_state(Slots::new(&config), limit_concurrency));
         if let Some(access) = access {
@@ -174,13 +185,18 @@ impl<Address> Admin<Address> {
         }
 
         let task = tokio::spawn(accept(listener, routes, config, stopped));
-        Self { address, drain, stop, task }
+        Self { address, drain, drained, stop, task }
     }
 
     /// Waits for a drain request. Requests are refused while this is not being awaited. Cancel safe.
     pub async fn drain_requested(&self) {
         // Can't fail: `self` holds the sender.
         let _ = self.drain.subscribe().wait_for(|asked| *asked).await;
+    }
+
+    /// Answers the drain requests that wait, with the number of messages that the node has lost.
+    pub fn report_drain(&self, discarded: u64) {
+        self.drained.send_replace(Some(Drained { discarded: Some(discarded) }));
     }
 
     /// Stops accepting and waits up to 2 s for open responses to finish.
@@ -272,17 +288,35 @@ fn refuse_web_page() -> Response {
 }
 
 /// Passes a drain request to the program that runs the node. Browser requests are refused: any site could send one.
-async fn drain(State(sources): State<Arc<Sources>>, headers: HeaderMap) -> Response {
+///
+/// With `?wait`, the answer is the outcome, for which nobody could ask once the node has ended.
+async fn drain(
+    State(sources): State<Arc<Sources>>,
+    Extension(caller): Extension<Arc<Caller>>,
+    RawQuery(query): RawQuery,
+    headers: HeaderMap,
+) -> Response {
     if headers.contains_key(header::ORIGIN) {
         return refuse_web_page();
     }
-    match sources.drain.send(true) {
-        Ok(()) => (StatusCode::ACCEPTED, Json(json!({ "draining": true }))).into_response(),
-        Err(_) => error(
-            StatusCode::NOT_IMPLEMENTED,
-            "the program that runs this node does not accept drain requests",
-            Value::Null,
-        ),
+    if sources.drain.send(true).is_err() {
+        let words = "the program that runs this node does not accept drain requests";
+        return error(StatusCode::NOT_IMPLEMENTED, words, Value::Null);
+    }
+
+    if query.as_deref() == Some("wait") {
+        caller.outlive_max_age();
+        let (mut drained, mut stopped) = (sources.drained.clone(), sources.stopped.clone());
+        tokio::select! {
+            _ = drained.changed() => {}
+            _ = stopped.wait_for(|stop| *stop) => {}
+        }
+    }
+
+    let outcome = *sources.drained.borrow();
+    match outcome {
+        Some(drained) => Json(drained).into_response(),
+        None => (StatusCode::ACCEPTED, Json(json!({ "draining": true }))).into_response(),
     }
 }
 

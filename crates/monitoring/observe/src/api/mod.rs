@@ -12,6 +12,6 @@ mod snapshots;
 
 pub use health::{CheckState, Facts, Failing, MajoritySite, Report, Store, StoredTopics};
 pub use snapshots::{
-    Access, Bootstrap, Busiest, Client, Failure, Forgotten, Load, Loads, MayStop, Memory, Mesh, Missing, Named, Node,
-    Peer, Pool, SlowSubscription, Topic, Traffic,
+    Access, Bootstrap, Busiest, Client, Drained, Failure, Forgotten, Load, Loads, MayStop, Memory, Mesh, Missing,
+    Named, Node, Peer, Pool, SlowSubscription, Topic, Traffic,
 };

@@ -248,6 +248,12 @@ pub struct MayStop {
     pub reason: Option<String>,
 }
 
+/// `/api/v1/drain?wait`.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+pub struct Drained {
+    pub discarded: Option<u64>,
+}
+
 /// `/api/v1/drain/forget`.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
