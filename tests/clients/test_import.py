@@ -139,8 +139,9 @@ def test_retained_messages_arrive_with_their_qos_and_properties(nodes, mqtt, tmp
         publisher.publish("large", b"x" * 3_000_000, retain=True)
         before = retained()
         publisher.publish("/".join(["deep"] * 40), "x", retain=True)
-        done = run_import(nodes, config)
+        done = run_import(nodes, config, check=False)
     result = json.loads(done.stdout)
+    assert (done.returncode, result["complete"]) == (3, False)
     assert (result["retained"], result["skipped"]) == (count + 2, 1) and b"deep/deep" in done.stderr
     start_imported(nodes)
     assert retained() == before
@@ -155,7 +156,17 @@ def test_retained_messages_that_the_broker_does_not_send_are_reported(nodes, mqt
         for topic in ["sent", *(f"$unsent/{number}" for number in range(100))]:
             client.publish(topic, "x", retain=True)
         wait_until(lambda: int(client.next().payload) > 140, "the broker has counted them")
-        assert b"retained messages, and has sent 1." in run_import(nodes, config).stderr
+        done = run_import(nodes, config)
+    assert b"retained messages, and has sent 1." in done.stderr and not json.loads(done.stdout)["complete"]
+
+
+def test_an_import_that_may_not_read_all_retained_messages_is_partial(nodes, tmp_path):
+    config = tmp_path / "mosquitto.conf"
+    (tmp_path / "acl").write_text("topic readwrite public/#\n")
+    config.write_text(f"user root\nlistener 4589 127.0.0.1\nallow_anonymous true\nacl_file {tmp_path}/acl\n")
+    with running(MOSQUITTO, config, 4589):
+        done = run_import(nodes, config, check=False)
+    assert (done.returncode, json.loads(done.stdout)["complete"]) == (3, False), done.stderr
 
 
 NATS_USERS = """\

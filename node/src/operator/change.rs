@@ -13,7 +13,7 @@ use tokio::time::sleep;
 use super::ended::{self, Secrets};
 use super::history::{History, merging};
 use super::key_file::KeyFile;
-use super::outcome::{Diff, ExpectedNode, Outcome};
+use super::outcome::{Diff, ExpectedNode, Outcome, POLL_INTERVAL};
 use super::session::{Session, is_member};
 use super::{clock, prompt};
 use crate::exit::usage;
@@ -28,8 +28,6 @@ const CONCURRENT_SECONDS: u64 = 120;
 
 /// The members notice a killed node within this time, also in a large realm.
 const FAILURE_DETECTION: Duration = Duration::from_secs(20);
-
-const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 /// A session together with the realm key.
 pub(crate) struct Operator {
@@ -169,21 +167,27 @@ impl Operator {
         // A revocation that is repeated changes nothing, and must still tell whether all nodes have it.
         let is_ending = edit.action.starts_with("revoke") || edit.action.ends_with(" --finish");
         let takes_rights = is_ending || current.list().loses_rights_in(&next);
-        let outcome_of = if takes_rights { Outcome::new } else { Outcome::of_addition };
 
-        if edit.merges.is_empty() && next.to_string() == current.list().to_string() {
-            return Ok(outcome_of(&self.session, current.head(), changes));
-        }
         let base = current.head().clone();
+        if edit.merges.is_empty() && next.to_string() == current.list().to_string() {
+            return Ok(self.outcome(&base, changes, takes_rights).await);
+        }
         let head = self.distribute(&mut edit).await?;
         if !edit.confirmed && !changes.text.is_empty() {
             self.output.say(changes.text.trim_end());
         }
-        let outcome = outcome_of(&self.session, &head, changes);
+        let outcome = self.outcome(&head, changes, takes_rights).await;
         if let Err(error) = self.restore_displaced(&base, head).await {
             self.output.say_always(format_args!("a concurrent change may be lost ({error}); check: sinew realm"));
         }
         Ok(outcome)
+    }
+
+    async fn outcome(&mut self, head: &Head, changes: Diff, takes_rights: bool) -> Outcome {
+        match takes_rights {
+            true => Outcome::of_restriction(&mut self.session, head, changes).await,
+            false => Outcome::of_addition(&self.session, head, changes),
+        }
     }
 
     /// An effect of the edit that the operator may not expect, and has to confirm.

@@ -1,16 +1,21 @@
 //! How a change and its progress through the realm are reported.
 
+use std::time::{Duration, Instant};
+
 use anyhow::Result;
 use serde::Serialize;
 use serde_json::{Value, json};
 use sinew_access::report::{NodeReport, NodeState};
 use sinew_access::{Change, Entry, Head};
 use sinew_client::PeerId;
+use tokio::time::sleep;
 
 use super::clock;
 use super::session::Session;
 use crate::exit::{Code, failure};
 use crate::output::Output;
+
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 /// Changed lines, as text and as JSON.
 #[derive(Debug, Serialize)]
@@ -87,6 +92,11 @@ impl<'a> ExpectedNode<'a> {
     pub(crate) fn has(&self, list: &Head) -> bool {
         self.head.as_ref().is_some_and(|head| head.version() >= list.version() && head.includes(list))
     }
+
+    /// Whether the node has this list only in memory. A node of release 0.2.0 says only that it has a problem.
+    fn lacks_on_disk(&self, list: &Head) -> bool {
+        self.has(list) && self.report.is_some_and(|report| !report.saved.unwrap_or(report.problem.is_none()))
+    }
 }
 
 /// Whether a node whose key was never saved has failed. Usually its program was killed, but it may also be cut off.
@@ -110,13 +120,16 @@ pub(crate) struct Outcome {
     nodes: usize,
     /// The nodes that have not confirmed the version.
     missing: Vec<String>,
+    /// The nodes that enforce a change that takes rights away, but would lose it at a restart.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    unsaved: Vec<String>,
     /// The nodes that are not counted, because they have probably ended for good.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     not_awaited: Vec<String>,
     /// What `sinew revoke` has found out about the schedules.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) schedules: Option<Value>,
-    #[serde(skip)]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     problems: Vec<String>,
 }
 
@@ -129,9 +142,22 @@ struct WithFields<'a> {
 }
 
 impl Outcome {
-    /// The outcome of a change that takes rights away.
-    pub(crate) fn new(session: &Session, head: &Head, changes: Diff) -> Self {
-        Self::among(&ExpectedNode::with_stopped(session), session, head, changes)
+    /// The outcome of a change that takes rights away. It waits until the nodes have saved the list, also after a
+    /// failed write, which a node repeats.
+    pub(crate) async fn of_restriction(session: &mut Session, head: &Head, changes: Diff) -> Self {
+        let start = Instant::now();
+        let is_saving = |node: &ExpectedNode<'_>| node.lacks_on_disk(head);
+        while start.elapsed() < session.connector.timeout && ExpectedNode::all(session).iter().any(is_saving) {
+            sleep(POLL_INTERVAL).await;
+            // The change is in force, so its outcome must be printed in any case.
+            if session.refresh().await.is_err() {
+                break;
+            }
+        }
+
+        let nodes = ExpectedNode::with_stopped(session);
+        let unsaved = nodes.iter().filter(|node| node.lacks_on_disk(head)).map(|node| node.name.clone()).collect();
+        Self { unsaved, ..Self::among(&nodes, session, head, changes) }
     }
 
     /// The outcome of a change that only adds rights.
@@ -147,6 +173,7 @@ impl Outcome {
             changes,
             nodes: nodes.len(),
             missing: nodes.iter().filter(|node| !node.has(head)).map(|node| node.name.clone()).collect(),
+            unsaved: Vec::new(),
             not_awaited: session.nodes().iter().filter(|node| has_ended(node)).map(|node| node.name.clone()).collect(),
             schedules: None,
             problems: reports().filter_map(|node| Some(format!("{}: {}", node.name, node.problem.as_ref()?))).collect(),
@@ -156,6 +183,12 @@ impl Outcome {
     /// Prints the summary as the command's result.
     pub(crate) fn print(&self, output: Output) -> Result<Code> {
         output.result(self, self.summary())?;
+        self.code(output)
+    }
+
+    /// Like [`Self::print`], and adds `fields` to the JSON.
+    pub(crate) fn print_and(&self, output: Output, fields: &Value) -> Result<Code> {
+        output.result(&WithFields { fields, outcome: self }, self.summary())?;
         self.code(output)
     }
 
@@ -200,10 +233,11 @@ impl Outcome {
             ));
         }
 
+        let (version, missing, unsaved) = (self.version, self.missing.join(", "), self.unsaved.join(", "));
         if self.missing.is_empty() {
-            return Ok(Code::Ok);
+            let words = format!("version {version} is in force, but not saved on {unsaved}; see why: sinew realm");
+            return if self.unsaved.is_empty() { Ok(Code::Ok) } else { Err(failure(Code::TimedOut, words)) };
         }
-        let (version, missing) = (self.version, self.missing.join(", "));
         output.say_always("if a node is gone for good, stop expecting it: sinew forget NODE");
         Err(failure(
             Code::TimedOut,

@@ -101,6 +101,54 @@ async fn certificates_are_issued_offline_and_revoked_by_name_or_invite() -> Resu
 
 #[tokio::test]
 #[ignore = "slow"]
+async fn a_revocation_fails_until_all_nodes_have_saved_it() -> Result<()> {
+    let plant = Plant::start(2).await?;
+    let user = &plant.operator;
+    user.ok("sinew grant ann --everything").await?;
+    user.ok("sinew grant bob --everything").await?;
+    // It returns once the nodes have stopped writing.
+    user.ok("sinew revoke bob --yes").await?;
+
+    // No file can replace a directory.
+    let list = plant.nodes[1].data_dir().join("access.toml");
+    fs::remove_file(&list)?;
+    fs::create_dir(&list)?;
+    user.expect("sinew revoke ann --yes --json", 3, r#""unsaved":["n1"]"#).await?;
+    user.expect("sinew revoke ann --yes", 3, "not saved on n1").await?;
+
+    fs::remove_dir(&list)?;
+    user.until("sinew revoke ann --yes", 0, "2 of 2 nodes").await
+}
+
+#[tokio::test]
+async fn a_new_grant_or_role_keeps_the_fields_that_have_no_flag() -> Result<()> {
+    let plant = Plant::start(1).await?;
+    let user = &plant.operator;
+    user.ok("sinew grant hall --secret --publish a").await?;
+
+    let terms = r#"explicit = true, via = ["mqtt:1883"], replies = { max = 2, seconds = 9 }"#;
+    let list =
+        user.ok("sinew acl").await?.replace(r#"publish = ["a"]"#, r#"include = ["part"], via = ["mqtt", "nats"]"#);
+    fs::write(user.path("list"), format!("{list}\nroles.part = {{ publish = [\"a\"], {terms} }}\n"))?;
+    user.ok("sinew acl apply list --yes").await?;
+
+    user.expect("sinew grant hall --secret --publish b --yes", 0, &format!(r#"publish = ["b"], {terms}"#)).await?;
+    user.expect("sinew role part --publish c --yes", 0, &format!(r#"publish = ["c"], {terms}"#)).await.map(drop)
+}
+
+#[tokio::test]
+async fn an_import_that_skips_a_user_is_partial() -> Result<()> {
+    let plant = Plant::start(1).await?;
+    let user = &plant.operator;
+    user.ok("sinew grant hall_home --publish a").await?;
+
+    fs::write(user.path("passwd"), include_str!("stored/passwd"))?;
+    user.expect("sinew grant --import passwd --publish a --json", 3, r#""skipped":["hall_home"]"#).await?;
+    user.expect("sinew acl", 0, "hall@home").await.map(drop)
+}
+
+#[tokio::test]
+#[ignore = "slow"]
 async fn existing_keys_and_passwords_get_lines() -> Result<()> {
     let plant = Plant::start(1).await?;
     let user = &plant.operator;

@@ -27,6 +27,8 @@ pub struct ImportedUser {
     pub password: Credential,
     /// Why the import must leave this user out, if so.
     pub skipped: Option<&'static str>,
+    /// Whether the operator has revoked this login, and so wants it left out.
+    pub is_revoked: bool,
 }
 
 impl PasswordFile {
@@ -51,6 +53,7 @@ impl PasswordFile {
             let name = line.map(|(name, _)| name.clone()).or_else(|| names_for(login).find(is_free));
             let name = name.expect("the names never run out");
             let is_revoked = |name: Name| list.revoked.contains(&Revoked::Key(password.id(&name)));
+            let is_revoked = names_for(login).take(EARLIER_NAMES).chain([name.clone()]).any(is_revoked);
             let skipped = match line {
                 Some((_, client)) if client.user.as_ref().is_some_and(|user| user != login) => {
                     Some("another user's line has this name")
@@ -58,14 +61,10 @@ impl PasswordFile {
                 Some((_, client)) if !matches!(client.credential, Credential::Password(_)) => {
                     Some("its line has another kind of login")
                 }
-                _ => names_for(login)
-                    .take(EARLIER_NAMES)
-                    .chain([name.clone()])
-                    .any(is_revoked)
-                    .then_some("it is revoked"),
+                _ => is_revoked.then_some("it is revoked"),
             };
             chosen.insert(name.clone());
-            users.push(ImportedUser { name, login: login.clone(), password, skipped });
+            users.push(ImportedUser { name, login: login.clone(), password, skipped, is_revoked });
         }
         users
     }

@@ -62,6 +62,9 @@ pub struct NodeReport {
     /// Whether its list is saved or confirmed.
     #[serde(default)]
     pub confirmed: Option<bool>,
+    /// Whether it has written the list of `head` to its disk, as far as it keeps lists. Release 0.2.0 does not say.
+    #[serde(default)]
+    pub saved: Option<bool>,
     /// Whether it was started with `--open`.
     pub started_open: bool,
     /// The client connections that it has closed since it received this list.
@@ -114,6 +117,7 @@ impl NodeReport {
             clock: Timestamp::from_unix(0),
             head: None,
             confirmed: None,
+            saved: None,
             started_open: false,
             closed: 0,
             fields: Vec::new(),

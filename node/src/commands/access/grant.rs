@@ -12,7 +12,7 @@ use super::new_login::NewLogin;
 use super::role::{PERMISSION_FLAGS, allowed, rules};
 use super::{consumers, new_login, rights};
 use crate::cli::Grant;
-use crate::exit::{Code, usage};
+use crate::exit::{Code, failure, usage};
 use crate::operator::change::Operator;
 use crate::operator::ended::Secrets;
 use crate::operator::key_file::{hosts_or, profile};
@@ -155,10 +155,11 @@ async fn import(path: &Path, grant: &Grant, mut operator: Operator) -> Result<Co
     let file = file.map_err(|error| usage(format!("{}: {error}; nothing was changed", path.display())))?;
     let role = grant.role.as_ref().and_then(|role| edit.base.get(&format!("roles.{role}")));
     let role_uses_name = matches!(role, Some((_, Entry::Role(_, rules, _))) if rules.uses_name());
-    let mut lines = Vec::new();
-    for ImportedUser { name, login, password, skipped } in file.users(&edit.list) {
+    let (mut lines, mut left_out) = (Vec::new(), Vec::new());
+    for ImportedUser { name, login, password, skipped, is_revoked } in file.users(&edit.list) {
         if let Some(reason) = skipped {
             operator.output.say_always(format_args!("skipping user {login:?}: {reason}"));
+            left_out.extend((!is_revoked).then_some(login));
         } else {
             let (mut rules, mut user) = (rules(&grant.rules)?, None);
             if login != name.as_str() {
@@ -182,5 +183,10 @@ async fn import(path: &Path, grant: &Grant, mut operator: Operator) -> Result<Co
     if edit.base.diff(&edit.list).iter().any(|change| change.before.is_some()) {
         operator.confirm(&mut edit, "This replaces passwords or permissions of existing users. Continue?").await?;
     }
-    operator.commit(edit).await?.print(operator.output)
+    operator.commit(edit).await?.print_and(operator.output, &json!({ "skipped": left_out }))?;
+
+    if !left_out.is_empty() {
+        return Err(failure(Code::TimedOut, format!("the import is incomplete; skipped users: {}", left_out.len())));
+    }
+    Ok(Code::Ok)
 }

@@ -81,7 +81,8 @@ pub(super) async fn run(recover: &Recover, invocation: &Invocation) -> Result<Co
         "write new join files, and replace the old ones everywhere: sinew invite --dir DIR\n\
          A new host with an old join file obeys the old realm key until it meets a member",
     );
-    Outcome::new(&session, signed.head(), changes).print_with(output, &json!({ "key_file": file.path }), &text)
+    let outcome = Outcome::of_restriction(&mut session, signed.head(), changes).await;
+    outcome.print_with(output, &json!({ "key_file": file.path }), &text)
 }
 
 /// Keeps the revocations and the ends of secrets that `list` lacks. Only the operator can tell which are a thief's.

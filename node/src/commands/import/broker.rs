@@ -52,9 +52,28 @@ pub(super) struct Retained {
     pub(super) messages: Vec<Message>,
     /// Each of these has been reported.
     pub(super) skipped: usize,
+    /// Whether the broker forbids the import's login some topics.
+    pub(super) may_be_hidden: bool,
+    /// Whether the broker's own count gives reason to doubt that it has sent all messages.
+    is_count_doubtful: bool,
 }
 
 impl Retained {
+    /// Whether nothing says that messages may be missing.
+    pub(super) fn is_complete(&self) -> bool {
+        self.ensure_whole().is_ok() && !self.is_count_doubtful
+    }
+
+    /// Fails if messages were left out. The broker's count is too rough to fail an import.
+    pub(super) fn ensure_whole(&self) -> Result<()> {
+        let lack = match self.skipped {
+            0 if self.may_be_hidden => "may lack retained messages that the broker hides",
+            0 => return Ok(()),
+            _ => "lacks the retained messages that were skipped",
+        };
+        Err(failure(Code::TimedOut, format!("the import is written, but {lack}")))
+    }
+
     pub(super) fn skip(&mut self, topic: &str, reason: impl std::fmt::Display, output: Output) {
         self.skipped += 1;
         output.say_always(format_args!("skipping the retained message of {topic:.200}: {reason}"));
@@ -101,7 +120,7 @@ pub(super) async fn download(
         input.advance(len);
     }
     let _all_has_arrived = stream.write_all_buf(&mut out).await;
-    check_count(retained.messages.len() + retained.skipped, download.expected(), output)?;
+    retained.is_count_doubtful = !check_count(retained.messages.len() + retained.skipped, download.expected(), output)?;
     Ok(retained)
 }
 
@@ -132,10 +151,10 @@ async fn exchange(
 }
 
 /// A broker tells nobody what it has dropped. Its own count is only a hint: it may be old, and it includes topics that
-/// start with `$` or that the user may not read.
-fn check_count(received: usize, expected: Option<usize>, output: Output) -> Result<()> {
+/// start with `$` or that the user may not read. Returns false after a warning.
+fn check_count(received: usize, expected: Option<usize>, output: Output) -> Result<bool> {
     match expected.filter(|expected| expected.saturating_add(BROKER_QUEUE) >= received) {
-        Some(expected) if expected <= received => {}
+        Some(expected) if expected <= received => return Ok(true),
         Some(expected) if received > BROKER_QUEUE && expected - received > BROKER_QUEUE => {
             bail!("the broker has sent only {received} of its {expected} retained messages. If this user may read #, {AGAINST_DROPS}")
         }
@@ -147,9 +166,9 @@ fn check_count(received: usize, expected: Option<usize>, output: Output) -> Resu
             "warning: the broker has no current count under $SYS to check the retained messages against. If its log says \
              that it drops messages, {AGAINST_DROPS}"
         )),
-        None => {}
+        None => return Ok(true),
     }
-    Ok(())
+    Ok(false)
 }
 
 fn refused(address: &str, refusal: Refusal) -> anyhow::Error {

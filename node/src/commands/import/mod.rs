@@ -74,7 +74,7 @@ pub(super) async fn run(import: &Import, common: &Common, output: Output) -> Res
     }
     let (lines, remarks) = (settings::lines(&plan.settings), settings::remarks(&plan, "# "));
     files::create(&config_file, &format!("# Written by sinew import.\n{lines}{remarks}"))?;
-    let (result, text) = report(&plan, &config_file, realm.as_ref(), copied)?;
+    let (result, text) = report(&plan, &config_file, realm.as_ref(), copied.as_ref())?;
     match &realm {
         Some(realm) => {
             let (key, dir, data_dir) = (realm.file.path.display(), dir.display(), data_dir.display());
@@ -87,6 +87,7 @@ pub(super) async fn run(import: &Import, common: &Common, output: Output) -> Res
         None => output.result(&result, text)?,
     }
     warn_of_unusable_files(&settings, output);
+    copied.as_ref().map_or(Ok(()), Retained::ensure_whole)?;
     Ok(Code::Ok)
 }
 
@@ -108,14 +109,15 @@ async fn download(
     let password = import.user.as_ref().map(|user| prompt::secret(&format!("password of {user}"))).transpose()?;
     let login = import.user.as_deref().zip(password.as_deref().map(|password| password.trim_end_matches(['\r', '\n'])));
     let address = address.trim().trim_start_matches("mqtt://");
-    let retained = broker::download(address, login, &settings.limits, common.timeout(), output).await?;
+    let mut retained = broker::download(address, login, &settings.limits, common.timeout(), output).await?;
     // A broker leaves out the forbidden topics without an error.
     let all = Pattern::parse(">")?;
     let reads_all = |list: &List, name: &str| {
         list.explain(name, Verb::Subscribe, &all).0 && !list.denies(name, Verb::Subscribe, &all)
     };
     let names = import.user.as_deref().map_or_else(|| vec!["anonymous", "local"], |user| vec![user]);
-    if list.is_some_and(|list| !names.iter().any(|name| reads_all(list, name))) {
+    retained.may_be_hidden = list.is_some_and(|list| !names.iter().any(|name| reads_all(list, name)));
+    if retained.may_be_hidden {
         output.say_always(
             "warning: the broker may hide some retained messages: --user should name a user who may read #",
         );
@@ -154,14 +156,15 @@ fn report(
     plan: &Plan,
     config_file: &Path,
     realm: Option<&NewRealm>,
-    copied: Option<Retained>,
+    copied: Option<&Retained>,
 ) -> Result<(Value, String)> {
     let (mut result, config_file) = (describe(plan), config_file.display());
     result["config"] = json!(config_file.to_string());
     let mut text = format!("Wrote {config_file}\n");
-    if let Some(Retained { messages, skipped }) = copied {
-        let messages = messages.len();
+    if let Some(copied) = copied {
+        let (messages, skipped) = (copied.messages.len(), copied.skipped);
         (result["retained"], result["skipped"]) = (json!(messages), json!(skipped));
+        result["complete"] = json!(copied.is_complete());
         writeln!(text, "Retained messages: {messages} copied, {skipped} skipped")?;
     }
     if plan.logins.is_none() {

@@ -79,6 +79,7 @@ fn own(state: &State, detail: &Detail) -> Result<NodeReport, AccessError> {
     (report.joined, report.started_open, report.clock, report.closed) = (true, state.parts.started_open, now(), closed);
     report.head = access.signed().map(|signed| signed.head().to_string());
     report.confirmed = Some(confirmed);
+    report.saved = Some(*state.saved_head.lock() == report.head);
     report.unsaved_key = state.parts.unsaved_key;
     report.hosts = hosts(state.mesh.iter().flat_map(|mesh| mesh.overlay().listen_addresses()));
     report.fields = FIELDS.iter().map(ToString::to_string).collect();

@@ -21,12 +21,13 @@ pub(super) async fn run(state: Arc<State>) {
         let (generation, access) = (state.control.shared().generation(), state.access());
         let is_stored =
             stored_generation == Some((generation, is_confirmed)) && state.control.nodes.knows_exactly(&stored_nodes);
-        if !is_stored && access.signed().is_some() {
+        if !is_stored && let Some(head) = access.signed().map(|signed| signed.head().to_string()) {
             let (store, nodes) = (Arc::clone(&state.parts.store), state.control.nodes.known());
             let result = blocking(move || store.save(&access, &nodes, is_confirmed).map(|()| nodes)).await;
             match result.and_then(|saved| saved.map_err(failed)) {
                 Ok(nodes) => {
                     (stored_generation, stored_nodes) = (Some((generation, is_confirmed)), nodes);
+                    *state.saved_head.lock() = Some(head);
                     state.problems.lock().save = None;
                 }
                 Err(error) => {

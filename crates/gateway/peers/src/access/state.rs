@@ -91,6 +91,8 @@ pub(super) struct State {
     pub(super) applied: watch::Sender<()>,
     /// The generation of the last state that the node has tried to store.
     pub(super) saved: watch::Sender<u64>,
+    /// The head of the last list that it has stored successfully.
+    pub(super) saved_head: Mutex<Option<String>>,
     /// Nodes that were just shut out, and may not know it yet.
     pub(super) expelled: Mutex<Vec<KnownNode>>,
     pub(super) problems: Mutex<Problems>,
@@ -128,6 +130,7 @@ impl State {
             poll_due: Notify::new(),
             applied: watch::Sender::default(),
             saved: watch::Sender::default(),
+            saved_head: Mutex::default(),
             expelled: Mutex::default(),
             problems: Mutex::default(),
             backups: Mutex::new(Backups {
