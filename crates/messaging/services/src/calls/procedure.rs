@@ -335,13 +335,6 @@ impl Procedure {
         self.state.lock().properties.cache.is_some()
     }
 
-    /// The health of an instance according to discovery.
-    pub(crate) fn listed_health(&self, id: InstanceId) -> ProviderHealth {
-        let state = self.state.lock();
-        let mut providers = state.last_set.iter().flat_map(|set| &set.instances);
-        providers.find(|one| id_of(one) == id).map(|one| one.health).unwrap_or_default()
-    }
-
     /// Chooses all available providers that the call has not `handled` yet, and counts each as started. Returns `None`
     /// if a lookup is needed.
     pub(crate) fn choose_all(
@@ -420,14 +413,9 @@ impl Procedure {
         }
     }
 
-    /// See [`Balancer::accepted`].
-    pub(crate) fn accepted(&self, pick: &Pick, outcome: Outcome, now: Instant) {
-        self.state.lock().balancer.accepted(pick, outcome, now);
-    }
-
     /// See [`Balancer::streaming`].
-    pub(crate) fn streaming(&self, pick: &Pick, now: Instant) {
-        self.state.lock().balancer.streaming(pick, now);
+    pub(crate) fn streaming(&self, pick: &Pick, latency: Duration, now: Instant) {
+        self.state.lock().balancer.streaming(pick, latency, now);
     }
 
     /// Reports that a link to `node` is up again.

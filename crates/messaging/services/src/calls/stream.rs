@@ -15,7 +15,6 @@ use crate::calls::replies::{BUSY_MS, CONGESTED, FULL_OF_STREAMS, OUT_OF_MEMORY, 
 use crate::calls::router::Router;
 use crate::calls::service_time::TimeSample;
 use crate::calls::table::Stepped;
-use crate::choice::Outcome;
 
 impl Router {
     pub(crate) fn data_from_caller(
@@ -77,16 +76,8 @@ impl Router {
                 Ok(())
             };
         };
-        match (first, &accepted) {
-            (Some((procedure, pick)), &Some((_, latency))) => {
-                procedure.accepted(
-                    &pick,
-                    Outcome::Success { latency, load: 0, health: procedure.listed_health(pick.id) },
-                    now,
-                );
-            }
-            (Some((procedure, pick)), None) => procedure.streaming(&pick, now),
-            (None, _) => {}
+        if let Some((procedure, pick, took)) = first {
+            procedure.streaming(&pick, took, now);
         }
         if let Some((Stage::AtProvider(instance), took)) = accepted {
             self.free_slot(&instance, TimeSample::Answered(took), now);

@@ -5,19 +5,24 @@ use sinew_wire::call::Strategy;
 use sinew_wire::{PeerId, ProviderHealth};
 
 use crate::choice::breaker::Permit;
+use crate::choice::cost::Cost;
 use crate::choice::failures::Failures;
-use crate::choice::latency::ProcedureLatency;
+use crate::choice::latency::{ProcedureLatency, scaled};
 use crate::choice::pool::{Pool, permit};
 use crate::choice::ring::{Ring, hash};
 use crate::choice::rng::Rng;
 use crate::choice::stats::{InstanceStats, List, Position};
 use crate::choice::{BalanceConfig, Candidate, Choice, InstanceId, InstanceView, Outcome, Pick, Urgency, weights};
 
-/// How many instances are sampled for [`Strategy::Fastest`], and to replace an outlier.
+/// How many instances are sampled at most for a choice, and to replace an outlier.
 const SAMPLE_SIZE: usize = 8;
 
 /// How many instances of a list are searched for a free slot.
 const SEARCH_SIZE: usize = 32;
+
+/// A busy local instance keeps up while it is expected to answer within this time. For slower calls, the way to another
+/// node costs less than the risk of a queue.
+const PROMPT: Duration = Duration::from_millis(20);
 
 /// The multiples of this fraction of 2^64, the golden ratio, spread most evenly. So weighted turns are interleaved.
 const TURN_STEP: u64 = 0x9e37_79b9_7f4a_7c15;
@@ -26,9 +31,10 @@ const TURN_STEP: u64 = 0x9e37_79b9_7f4a_7c15;
 #[derive(Debug)]
 pub struct Balancer {
     config: BalanceConfig,
-    /// [`BalanceConfig::alike`] and [`BalanceConfig::local_bias`] on the logarithmic scale.
+    /// [`BalanceConfig::alike`], [`BalanceConfig::local_bias`] and [`PROMPT`] on the logarithmic scale.
     alike: f32,
     local_bias: f32,
+    prompt: f32,
     pool: Pool,
     ring: Ring,
     rng: Rng,
@@ -49,6 +55,7 @@ impl Balancer {
         Self {
             alike: config.alike.max(1.0).ln() as f32,
             local_bias: config.local_bias.max(1.0).ln() as f32,
+            prompt: scaled(PROMPT),
             config,
             pool: Pool::default(),
             ring: Ring::default(),
@@ -181,23 +188,18 @@ impl Balancer {
         let typical = self.typical.mean();
         let config = &self.config;
         self.pool.change_picked(pick, |instance| instance.finish(outcome, pick, typical, config, now));
-        if let Outcome::Success { latency, .. } | Outcome::Error { latency, .. } = outcome {
+        if let Some(latency) = outcome.latency().filter(|_| !pick.is_streaming) {
             self.typical.observe(latency);
         }
     }
 
-    /// Records the acceptance of an endless stream as its outcome. The stream still counts as load, until it is
-    /// [finished](Balancer::finished) with [`Outcome::NotCounted`] and without [`Pick::probe`].
-    pub fn accepted(&mut self, pick: &Pick, outcome: Outcome, now: Instant) {
-        self.finished(pick, outcome, now);
-        self.pool.change_picked(pick, |instance| instance.in_flight = instance.in_flight.saturating_add(1));
-    }
-
-    /// Records that a stream has begun to answer. This ends a probe, since the stream may last for days: clear
-    /// [`Pick::probe`] before the call is [finished](Balancer::finished).
-    pub fn streaming(&mut self, pick: &Pick, now: Instant) {
+    /// Records the first item of a stream, or the acceptance of an endless one, which gives the call's `latency`. The
+    /// stream counts as load until it is [finished](Balancer::finished), with [`Pick::streaming`].
+    pub fn streaming(&mut self, pick: &Pick, latency: Duration, now: Instant) {
+        let typical = self.typical.mean();
         let config = &self.config;
-        self.pool.change_picked(pick, |instance| instance.streaming(pick, config, now));
+        self.pool.change_picked(pick, |instance| instance.streaming(pick, latency, typical, config, now));
+        self.typical.observe(latency);
     }
 
     /// Reports that `node` is reachable again. The next calls probe its instances that have open breakers.
@@ -318,7 +320,7 @@ impl Balancer {
 
         let equals = instances.filter(|(slot, other)| *other == weight && *slot != first);
         let Some((second, _)) = weights::at(equals, self.rng.next()) else { return Some(first) };
-        self.better_of(first, second, now)
+        Some(self.better_of(first, second, now)?.0)
     }
 
     fn balanced(&mut self, exclude: &[InstanceId], now: Instant) -> Option<u32> {
@@ -326,7 +328,7 @@ impl Balancer {
         good.or_else(|| self.balanced_among([List::LocalDegraded, List::RemoteDegraded], exclude, now))
     }
 
-    /// Two random instances are often both busy when each has only a few slots, so a third one may be free.
+    /// The sampled instances are often all busy when each has only a few slots, so another one may be free.
     fn balanced_among(&mut self, lists: [List; 2], exclude: &[InstanceId], now: Instant) -> Option<u32> {
         let [local, remote] = lists;
         let slot = self.nearest(local, remote, exclude, now)?;
@@ -356,52 +358,74 @@ impl Balancer {
         if has_good { good } else { [List::LocalDegraded, List::RemoteDegraded] }
     }
 
-    /// Picks the better of two local instances. If that one is slow or full, it competes with the better of two remote
-    /// ones.
+    /// Picks the best of a few local instances. Unless that one keeps up, it competes with the best of a few remote ones.
     fn nearest(&mut self, local: List, remote: List, exclude: &[InstanceId], now: Instant) -> Option<u32> {
-        let Some(near) = self.better_of_two(local, exclude, now) else {
-            return self.better_of_two(remote, exclude, now);
-        };
-        if self.pool.list(remote).is_empty() {
-            return Some(near);
+        let near = self.best_of_few(local, exclude, now);
+        let far = self.best_of_few(remote, exclude, now);
+        let (Some(near), Some(far)) = (near, far) else { return near.or(far) };
+
+        let (here, there) = (self.cost(near, now)?, self.cost(far, now)?);
+        let is_slow = here.forecast().latency() - there.forecast().latency() > self.local_bias;
+        let keeps_up = here.is_idle() || (here.has_room() && here.forecast().loaded() < self.prompt);
+        if keeps_up && !is_slow {
+            let stays = self.rng.hits(self.share(near, now)) || !self.is_ready(&there);
+            return Some(if stays { near } else { far });
         }
-        let Some(far) = self.better_of_two(remote, exclude, now) else { return Some(near) };
-        let typical = self.typical.mean();
-        let (Some(here), Some(there)) = (self.pool.get(near), self.pool.get(far)) else { return Some(near) };
-        let (cost, other) = (here.cost(typical, &self.config, now), there.cost(typical, &self.config, now));
-        let slow = cost.latency - other.latency > self.local_bias;
-        if !slow && cost.room {
-            let share = here.share(&self.config, now);
-            return Some(if self.rng.hits(share) { near } else { far });
-        }
-        Some(if cost.compare(&other, self.alike).is_le() { near } else { far })
+        Some(if here.compare(&there, self.alike).is_le() { near } else { far })
     }
 
-    fn better_of_two(&mut self, list: List, exclude: &[InstanceId], now: Instant) -> Option<u32> {
+    /// The better of two random instances. Both may have stalled or have queues, so a busy winner meets further ones.
+    fn best_of_few(&mut self, list: List, exclude: &[InstanceId], now: Instant) -> Option<u32> {
         let first = self.draw(list, exclude, None)?;
-        if self.pool.list(list).len() == 1 {
+        let count = self.pool.list(list).len();
+        if count == 1 {
             return Some(first);
         }
         let Some(second) = self.draw(list, exclude, Some(first)) else { return Some(first) };
-        self.better_of(first, second, now)
+        let (mut best, mut least) = self.better_of(first, second, now)?;
+
+        let (before, after) = self.pool.list(list).split_at_checked(self.rng.below(count))?;
+        let others = after.iter().chain(before).copied().filter(|slot| ![first, second].contains(slot));
+        for slot in others.take(SAMPLE_SIZE - 2) {
+            if least.is_idle() {
+                break;
+            }
+            // Slow start has had its say in the first pair.
+            if !self.is_wanted(slot, exclude) || (self.share(slot, now) < 1.0 && self.is_ready(&least)) {
+                continue;
+            }
+
+            let cost = self.cost(slot, now)?;
+            if cost.is_better_than(&least, self.alike) {
+                (best, least) = (slot, cost);
+            }
+        }
+        Some(best)
     }
 
-    fn better_of(&mut self, first: u32, second: u32, now: Instant) -> Option<u32> {
-        let (Some(one), Some(two)) = (self.pool.get(first), self.pool.get(second)) else { return Some(first) };
-        let typical = self.typical.mean();
-        let costs = (one.cost(typical, &self.config, now), two.cost(typical, &self.config, now));
-        let shares = (one.share(&self.config, now), two.share(&self.config, now));
+    fn better_of(&mut self, first: u32, second: u32, now: Instant) -> Option<(u32, Cost)> {
+        let (one, two) = (self.cost(first, now)?, self.cost(second, now)?);
         // An instance in slow start qualifies with a probability equal to its share. If both or neither qualify, cost
         // decides.
-        match (self.rng.hits(shares.0), self.rng.hits(shares.1)) {
-            (true, false) if costs.0.room => return Some(first),
-            (false, true) if costs.1.room => return Some(second),
-            _ => {}
-        }
-        if costs.0.room && self.explores() {
-            return Some(first);
-        }
-        Some(if costs.0.compare(&costs.1, self.alike).is_le() { first } else { second })
+        let is_first = match (self.rng.hits(self.share(first, now)), self.rng.hits(self.share(second, now))) {
+            (true, false) if self.is_ready(&one) => true,
+            (false, true) if self.is_ready(&two) => false,
+            _ => (self.explores() && self.is_ready(&one)) || one.is_better_than(&two, self.alike),
+        };
+        Some(if is_first { (first, one) } else { (second, two) })
+    }
+
+    fn cost(&self, slot: u32, now: Instant) -> Option<Cost> {
+        Some(self.pool.get(slot)?.cost(self.typical.mean(), &self.config, now))
+    }
+
+    fn share(&self, slot: u32, now: Instant) -> f32 {
+        self.pool.get(slot).map_or(0.0, |instance| instance.share(&self.config, now))
+    }
+
+    /// Whether an instance may get a call for another reason than its cost.
+    fn is_ready(&self, cost: &Cost) -> bool {
+        cost.has_room() && !cost.forecast().is_overdue(self.alike)
     }
 
     fn explores(&mut self) -> bool {
@@ -465,14 +489,15 @@ impl Balancer {
         let all = locals.iter().chain(remotes).copied();
         let few = all.clone().chain(all).skip(start).take(both.min(SAMPLE_SIZE + exclude.len()));
         let few = few.filter(|slot| self.is_wanted(*slot, exclude));
-        if explores {
-            return few.into_iter().next();
+        let is_ready = |slot: &u32| self.cost(*slot, now).is_some_and(|cost| self.is_ready(&cost));
+        if explores && let Some(slot) = few.clone().next().filter(is_ready) {
+            return Some(slot);
         }
         let typical = self.typical.mean();
         let time = |instance: &InstanceStats| {
             // Give an instance that has never answered one call, to measure it.
             let untried = !instance.latency.is_known() && instance.in_flight == 0;
-            if untried { 0.0 } else { instance.expected_latency(typical, &self.config, now) }
+            if untried { 0.0 } else { instance.cost(typical, &self.config, now).time() }
         };
         let previous = self.quickest.and_then(|(slot, serial)| {
             let instance = self.pool.get(slot).filter(|instance| instance.serial == serial)?;

@@ -68,9 +68,21 @@ pub struct Pick {
     pub weight: u16,
     /// Whether it was chosen in spite of its breaker.
     pub(crate) forced: bool,
+    /// Whether the call has had its first item, which has given its latency.
+    pub(crate) is_streaming: bool,
+    /// This node's open calls to the instance at that time.
+    pub(crate) ahead: u32,
     pub(crate) slot: u32,
     /// Distinguishes it from other instances that use the same slot earlier or later.
     pub(crate) serial: u64,
+}
+
+impl Pick {
+    /// The pick to finish a call with, once it is [streaming](crate::choice::Balancer::streaming). It is no probe any
+    /// more, since a stream may last for days.
+    pub const fn streaming(self) -> Self {
+        Self { probe: false, is_streaming: true, ..self }
+    }
 }
 
 /// How a call ended, for the statistics of its provider.
@@ -107,6 +119,16 @@ pub enum Outcome {
     },
     /// The end was not the provider's doing, as with a cancelled call.
     NotCounted,
+}
+
+impl Outcome {
+    /// The latency, if the provider has answered.
+    pub(crate) const fn latency(self) -> Option<Duration> {
+        match self {
+            Self::Success { latency, .. } | Self::Error { latency, .. } => Some(latency),
+            _ => None,
+        }
+    }
 }
 
 /// The state of an instance's circuit breaker.

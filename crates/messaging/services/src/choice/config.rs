@@ -7,11 +7,11 @@ pub struct BalanceConfig {
     pub breaker: BreakerConfig,
     /// The time over which a new instance's share of calls grows from almost nothing to full. Zero disables slow start.
     pub slow_start: Duration,
-    /// Latencies within this factor count as equal, and the load decides. A slower instance gets calls when the faster
-    /// one is at its concurrency limit. At least 1.
+    /// Latencies within this factor count as equal, and the load decides. The factor widens while an instance has given
+    /// few answers, or answers of very different lengths. At least 1.
     pub alike: f64,
-    /// A local instance loses its preference when it is slower than a remote one by this factor, or is at its
-    /// concurrency limit. At least 1.
+    /// A local instance loses its preference when it is slower than a remote one by this factor, or does not keep
+    /// up. At least 1.
     pub local_bias: f64,
     /// Weight of a slower answer in the latency average, which uses a logarithmic scale. Above 0, at most 1.
     pub rise: f64,

@@ -3,9 +3,10 @@
 //! The calling node has one [`Balancer`] per procedure. The node reports the start and end of each call, and the
 //! balancer picks the instance for the next one:
 //!
-//! - *Balanced* samples two instances at random and takes the one expected to answer sooner. Similar latencies
-//!   ([`BalanceConfig::alike`]) count as equal, so equal providers get equal shares. Local instances are preferred
-//!   while they have a free slot.
+//! - *Balanced* samples a few instances at random and takes the one expected to answer sooner. Similar latencies
+//!   ([`BalanceConfig::alike`]) count as equal, and the load decides, so equal providers get equal shares. The time for
+//!   which an instance has left its calls unanswered counts as its latency. Local instances are preferred while they
+//!   keep up.
 //! - *Circuit breakers*: an instance that fails repeatedly gets no calls for a while, then one probe at a time. If it
 //!   can be reached, it still gets the calls that nobody else can take.
 //! - *Outliers*: an instance that fails far more often than another leaves its calls to that one.
@@ -42,6 +43,7 @@ mod breaker;
 mod budget;
 mod candidate;
 mod config;
+mod cost;
 mod failures;
 mod latency;
 mod pool;

@@ -1,9 +1,9 @@
-use std::cmp::Ordering;
 use std::time::{Duration, Instant};
 
 use sinew_wire::ProviderHealth;
 
 use crate::choice::breaker::{Breaker, Verdict};
+use crate::choice::cost::Cost;
 use crate::choice::failures::Failures;
 use crate::choice::latency::Latency;
 use crate::choice::{BalanceConfig, Candidate, InstanceView, Outcome, Pick, Urgency};
@@ -80,31 +80,6 @@ pub(crate) struct InstanceStats {
     pub(crate) position: Position,
 }
 
-/// The cost of calling an instance. It is not a single number, because similar latencies count as equal.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Cost {
-    /// The estimated latency, on the logarithmic scale.
-    pub(crate) latency: f32,
-    /// The cost factor for the instance's current load, on the same scale.
-    load: f32,
-    /// Whether a call would start without queueing.
-    pub(crate) room: bool,
-    turn: u64,
-}
-
-impl Cost {
-    /// `Less` means that `self` is preferred. On a tie, the instance called least recently wins.
-    pub(crate) fn compare(&self, other: &Self, alike: f32) -> Ordering {
-        let apart = self.latency - other.latency;
-        if apart.abs() < alike {
-            return self.load.total_cmp(&other.load).then(self.turn.cmp(&other.turn));
-        }
-        // While the faster instance has a free slot, even an idle slower one is worse.
-        let quicker_has_room = if apart < 0.0 { self.room } else { other.room };
-        if quicker_has_room { apart.total_cmp(&0.0) } else { (apart + self.load).total_cmp(&other.load) }
-    }
-}
-
 impl InstanceStats {
     pub(crate) const fn new(candidate: Candidate, serial: u64, since: Option<Instant>, now: Instant) -> Self {
         Self {
@@ -137,7 +112,8 @@ impl InstanceStats {
         self.candidate = candidate;
     }
 
-    pub(crate) const fn start(&mut self, turn: u64, probe: bool, now: Instant) {
+    pub(crate) fn start(&mut self, turn: u64, probe: bool, now: Instant) {
+        self.latency.asked(now);
         self.in_flight = self.in_flight.saturating_add(1);
         self.started = self.started.saturating_add(1);
         self.turn = turn;
@@ -156,9 +132,14 @@ impl InstanceStats {
         }
         self.errors += u64::from(matches!(outcome, Outcome::Error { .. }));
 
+        match outcome.latency() {
+            _ if pick.is_streaming => {}
+            Some(latency) => self.latency.answered(latency, pick.ahead, typical, config, now),
+            None => self.latency.unanswered(typical, config, now),
+        }
+
         let verdict = match outcome {
-            Outcome::Success { latency, load, health } | Outcome::Error { latency, load, health } => {
-                self.latency.observe(latency, typical, config, now);
+            Outcome::Success { load, health, .. } | Outcome::Error { load, health, .. } => {
                 self.foreign = load.saturating_sub(self.in_flight);
                 self.reported = now;
                 self.overloaded_until = None;
@@ -208,7 +189,16 @@ impl InstanceStats {
     }
 
     /// Records the first item of a stream.
-    pub(crate) fn streaming(&mut self, pick: &Pick, config: &BalanceConfig, now: Instant) {
+    pub(crate) fn streaming(
+        &mut self,
+        pick: &Pick,
+        took: Duration,
+        typical: f32,
+        config: &BalanceConfig,
+        now: Instant,
+    ) {
+        self.latency.answered(took, pick.ahead, typical, config, now);
+        self.overloaded_until = None;
         self.failures.succeeded();
         self.breaker.ended(Verdict::Success, pick, &config.breaker, now);
     }
@@ -259,18 +249,8 @@ impl InstanceStats {
     }
 
     pub(crate) fn cost(&self, typical: f32, config: &BalanceConfig, now: Instant) -> Cost {
-        let waiting = self.waiting(config, now);
-        Cost {
-            latency: self.latency.now(typical, config, now),
-            load: (self.load(now).saturating_add(1) as f32 * waiting).ln(),
-            room: waiting <= 1.0,
-            turn: self.turn,
-        }
-    }
-
-    /// The expected duration of a call including queueing, on the logarithmic scale.
-    pub(crate) fn expected_latency(&self, typical: f32, config: &BalanceConfig, now: Instant) -> f32 {
-        self.latency.now(typical, config, now) + self.waiting(config, now).ln()
+        let forecast = self.latency.forecast(self.in_flight, typical, config, now);
+        Cost::new(forecast, self.load(now), self.waiting(config, now), self.turn)
     }
 
     /// Its share of calls during slow start, from almost 0 to 1.
@@ -284,7 +264,8 @@ impl InstanceStats {
     }
 
     pub(crate) const fn pick(&self, slot: u32, probe: bool) -> Pick {
-        Pick { id: self.candidate.id, probe, weight: self.candidate.weight, forced: false, slot, serial: self.serial }
+        let Candidate { id, weight, .. } = self.candidate;
+        Pick { id, probe, weight, forced: false, is_streaming: false, ahead: self.in_flight, slot, serial: self.serial }
     }
 
     pub(crate) fn view(&self, now: Instant) -> InstanceView {

@@ -29,8 +29,8 @@ const DRAIN_TIME: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) struct Answered {
     pub(crate) forward: Result<Forward, Violation>,
-    /// The provider to credit with the first frame of a stream.
-    pub(crate) first: Option<(Arc<Procedure>, Pick)>,
+    /// The provider to credit with the first frame of a stream, and how long that has taken.
+    pub(crate) first: Option<(Arc<Procedure>, Pick, Duration)>,
     /// If the frame accepts an endless stream: where the attempt is, and how long that has taken.
     pub(crate) accepted: Option<(Stage, Duration)>,
     /// The hedge to cancel.
@@ -80,7 +80,7 @@ impl Call {
         self.introduce_provider();
 
         let accepts = data.flags.contains(DataFlags::ACCEPTED);
-        let first = if accepts || !(self.has_streamed() || self.is_unary()) { self.end_probe() } else { None };
+        let first = if self.is_unary() && !accepts { None } else { self.begin_stream(now) };
         let accepted = if accepts { self.accept(from, now) } else { None };
         let forward = match accepts && accepted.is_none() {
             true => Err(Violation::Protocol("an acceptance that was not asked for")),
@@ -119,11 +119,11 @@ impl Call {
         })
     }
 
-    /// The provider to credit with the start of a stream. The call is then no probe any more.
-    fn end_probe(&mut self) -> Option<(Arc<Procedure>, Pick)> {
-        let pick = self.current.pick?;
-        self.current.pick = Some(Pick { probe: false, ..pick });
-        Some((Arc::clone(&self.route()?.procedure), pick))
+    /// The provider to credit with the start of a stream. `None` after the first frame.
+    fn begin_stream(&mut self, now: Instant) -> Option<(Arc<Procedure>, Pick, Duration)> {
+        let pick = self.current.pick.filter(|pick| !pick.is_streaming)?;
+        self.current.pick = Some(pick.streaming());
+        Some((Arc::clone(&self.route()?.procedure), pick, now.saturating_duration_since(self.current.sent)))
     }
 
     /// Credit that came over `from`, which may have `most` outstanding. Returns the amount for the caller, which is 0

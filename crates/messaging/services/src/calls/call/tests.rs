@@ -204,7 +204,16 @@ impl World {
         match event {
             Event::Choose { provider, is_idempotent } => {
                 let id = InstanceId { node: node(provider), id: 0 };
-                let pick = Pick { id, probe: false, weight: 1, forced: false, slot: 0, serial: 0 };
+                let pick = Pick {
+                    id,
+                    probe: false,
+                    weight: 1,
+                    forced: false,
+                    is_streaming: false,
+                    ahead: 0,
+                    slot: 0,
+                    serial: 0,
+                };
                 let picked = Picked { pick, idempotent: is_idempotent, series: None, answerer: None };
                 let choose = |call: &mut Call| call.on_routing().and_then(|_| call.on_chosen(picked, node(0)));
                 if self.table.with(attempt, choose).flatten().is_some() {

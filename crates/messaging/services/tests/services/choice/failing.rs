@@ -97,7 +97,7 @@ fn streams_close_a_breaker_before_they_end() {
     for _ in 0..6 {
         let pick = three.start();
         assert!(pick.probe);
-        three.balancer.streaming(&pick, three.now);
+        three.balancer.streaming(&pick, Duration::ZERO, three.now);
     }
     assert!(three.balancer.snapshot(three.now).iter().all(|view| view.breaker == BreakerState::Closed));
 }

@@ -4,3 +4,4 @@ mod failing;
 mod model;
 mod spread;
 mod weights;
+mod workers;
