@@ -5,6 +5,8 @@
 
 use std::collections::BTreeMap;
 
+use sinew_wire::Features;
+
 use crate::knowledge::{KeyStorage, Traits};
 use crate::record::{ListRoom, MAX_ADDRESS, NodeInfo};
 
@@ -234,6 +236,7 @@ pub fn traits(info: &NodeInfo, is_local: bool) -> Traits {
         has_only_own_clients: Trait::OwnClients.is_in(info),
         is_cut_off: Trait::CutOff.is_in(info),
         is_local,
+        is_older: !Features(info.features).contains(Features::RELEASE_0_3_0),
     }
 }
 

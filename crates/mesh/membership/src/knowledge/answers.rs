@@ -43,6 +43,12 @@ impl Knowledge {
         !self.arriving.is_empty()
     }
 
+    /// Whether a member that is up runs the release before this one. Lost members don't count, because the nodes must
+    /// agree, and know different things about those.
+    pub fn has_older_members(&self) -> bool {
+        self.up.values().any(|contact| contact.traits.is_older)
+    }
+
     /// How often a member has come up or fallen behind. A reader that sees this number rise has yet to read that
     /// member's services.
     pub const fn arrivals(&self) -> u64 {

@@ -33,6 +33,8 @@ pub struct Traits {
     pub is_cut_off: bool,
     /// It runs on this host, so this node can see when its process has ended.
     pub is_local: bool,
+    /// It runs the release before this one.
+    pub is_older: bool,
 }
 
 /// What one run of a node passes on to the next about a member.

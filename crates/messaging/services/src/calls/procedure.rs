@@ -17,7 +17,9 @@ use crate::calls::handled::Handled;
 use crate::calls::id::Attempt;
 use crate::calls::sticky::KeyHash;
 use crate::calls::waiting::{Offer, WaitingCalls};
-use crate::choice::{Balancer, Candidate, Choice, InstanceId, InstanceView, Outcome, Pick, RetryBudget, Urgency};
+use crate::choice::{
+    Balancer, Candidate, Choice, InstanceId, InstanceView, KeyPosition, Outcome, Pick, RetryBudget, Urgency,
+};
 use crate::find::{Provider, Providers, Scope};
 
 /// How often an unchanged provider set is read from discovery again. Discovery refreshes only the sets that are read.
@@ -574,7 +576,7 @@ impl State {
             return;
         }
         let providers: Vec<&Provider> = set.instances.iter().filter(|one| procedure.admits(one)).collect();
-        let mut candidates: Vec<Candidate> = providers.iter().map(|provider| candidate(provider, node)).collect();
+        let mut candidates: Vec<Candidate> = providers.iter().map(|provider| candidate(provider, set, node)).collect();
 
         // While a node is asked again, its providers get no calls, but keep their breakers and statistics.
         let mut awaited: HashSet<&PeerId> = set.unlisted.iter().collect();
@@ -599,13 +601,19 @@ const fn id_of(provider: &Provider) -> InstanceId {
     InstanceId { node: provider.node, id: provider.id }
 }
 
-fn candidate(provider: &Provider, node: PeerId) -> Candidate {
+fn candidate(provider: &Provider, set: &Providers, node: PeerId) -> Candidate {
+    // All nodes must send a key to the same provider.
+    let keys = match set.has_older_nodes {
+        true => KeyPosition::of_instance(&provider.node, provider.id),
+        false => KeyPosition::of_program((&provider.provider, provider.instance), provider.version, provider.id),
+    };
     Candidate {
         id: id_of(provider),
         local: provider.node == node,
         health: provider.health,
         concurrency: provider.procedure.concurrency,
         weight: provider.weight,
+        keys,
     }
 }
 

@@ -77,21 +77,17 @@ impl Balancer {
         for slot in &gone {
             self.pool.remove(*slot);
         }
-        if !gone.is_empty() {
-            self.ring.retain(|slot| self.pool.get(slot).is_some());
-        }
         // The first instances skip slow start, because no others could take their calls.
         let since = (self.pool.len() > 0).then_some(now);
-        let mut added = Vec::new();
         for candidate in candidates {
             match self.pool.slot(&candidate.id) {
                 Some(slot) => {
                     self.pool.change(slot, |instance| instance.update(*candidate));
                 }
-                None => added.push((&candidate.id, self.pool.insert(*candidate, since, now))),
+                None => _ = self.pool.insert(*candidate, since, now),
             }
         }
-        self.ring.insert(added.into_iter());
+        self.ring = Ring::new(self.pool.instances().map(|(slot, one)| (one.candidate.keys, slot)).collect());
 
         let active = candidates.iter().filter(|one| one.health != ProviderHealth::Down && one.weight > 0);
         let weights = active.map(|one| one.weight);

@@ -4,6 +4,8 @@ use sinew_wire::call::Strategy;
 use sinew_wire::rollout::DEFAULT_WEIGHT;
 use sinew_wire::{PeerId, ProviderHealth};
 
+use crate::choice::ring::KeyPosition;
+
 /// Identifies an instance within the realm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct InstanceId {
@@ -28,12 +30,15 @@ pub struct Candidate {
     /// Its share of the calls, relative to the weights of the others. With 0, only
     /// [`Balancer::choose_all`](crate::choice::Balancer::choose_all) picks it.
     pub weight: u16,
+    /// Decides which sticky keys it gets.
+    pub keys: KeyPosition,
 }
 
 impl Candidate {
     /// A healthy remote instance with the default concurrency and weight.
-    pub const fn new(id: InstanceId) -> Self {
-        Self { id, local: false, health: ProviderHealth::Good, concurrency: 0, weight: DEFAULT_WEIGHT }
+    pub fn new(id: InstanceId) -> Self {
+        let keys = KeyPosition::of_instance(&id.node, id.id);
+        Self { id, local: false, health: ProviderHealth::Good, concurrency: 0, weight: DEFAULT_WEIGHT, keys }
     }
 }
 

@@ -56,4 +56,5 @@ pub use balancer::Balancer;
 pub use budget::{RetryBudget, RetryConfig};
 pub use candidate::{BreakerState, Candidate, Choice, InstanceId, InstanceView, Outcome, Pick, Urgency};
 pub use config::{BalanceConfig, BreakerConfig};
+pub use ring::KeyPosition;
 pub(crate) use ring::hash as hash_key;

@@ -20,6 +20,8 @@ pub struct Providers {
     pub instances: Vec<Provider>,
     /// The nodes that have the service, but were not asked or have not listed all their instances.
     pub unlisted: Vec<PeerId>,
+    /// Whether a member of the realm runs release 0.2.0, which maps sticky keys to providers in another way.
+    pub has_older_nodes: bool,
 }
 
 /// One instance of a procedure.

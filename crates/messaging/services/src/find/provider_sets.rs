@@ -193,10 +193,15 @@ impl DiscoveryState {
             }
         }
 
+        let has_older_nodes = self.knowledge.borrow().has_older_members();
+        let is_same = |set: &Arc<Providers>| {
+            set.instances == instances && set.unlisted == unlisted && set.has_older_nodes == has_older_nodes
+        };
         if instances.is_empty() {
             table.set = None;
-        } else if table.set.as_ref().is_none_or(|set| set.instances != instances || set.unlisted != unlisted) {
-            table.set = Some(Arc::new(Providers { revision: self.next_revision(), instances, unlisted }));
+        } else if !table.set.as_ref().is_some_and(is_same) {
+            let revision = self.next_revision();
+            table.set = Some(Arc::new(Providers { revision, instances, unlisted, has_older_nodes }));
         }
         table.set.clone()
     }

@@ -105,7 +105,8 @@ impl Leases {
             return None;
         }
         self.revision += 1;
-        let set = Arc::new(Providers { revision: self.revision, instances, unlisted: Vec::new() });
+        let set =
+            Arc::new(Providers { revision: self.revision, instances, unlisted: Vec::new(), has_older_nodes: false });
         self.sets.insert(name.to_owned(), Arc::clone(&set));
         Some(set)
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use sinew_services::calls::{CallsConfig, RetryConfig};
+use sinew_services::calls::{CallsConfig, Owner, RetryConfig};
 use sinew_wire::call::{CallFrame, Flags, Reply, Request, Status, Strategy};
 use sinew_wire::{Limit, Procedure, ProviderHealth, Refusal, Serve};
 
@@ -567,6 +567,39 @@ async fn sticky_calls_go_to_the_same_provider() {
     assert_eq!(of_key.len(), 6);
     world.got(caller).await;
     world.assert_clean();
+}
+
+#[tokio::test]
+async fn a_sticky_key_chooses_a_program_for_all_its_procedures_and_nodes() {
+    let mut world = World::new(2, &config());
+    let caller = world.client(0);
+    let join = |world: &mut World, node, instance| {
+        let client = world.client(node);
+        // All programs have one key.
+        let owner = Owner { peer: peer(99), instance, ..world.clients[client].owner };
+        for (lease, name) in [(1, "a"), (2, "b")] {
+            let procedure = Procedure::default();
+            let serve = Serve { lease, name: name.to_owned(), ttl_ms: 0, metadata: Vec::new(), procedure };
+            world.nodes[node].calls.serve(owner, serve).expect("is granted");
+        }
+        client
+    };
+    let keys_at = async |world: &mut World, name: &str, provider: usize, numbers: u64| -> Vec<u8> {
+        for (number, key) in (numbers..).zip(0..30_u8) {
+            let key = &[key];
+            world.ask(caller, Request { strategy: Strategy::Sticky, key, body: key, ..request(number, name) });
+        }
+        world.got(provider).await.iter().map(|frame| frame.request().body[0]).collect()
+    };
+
+    let [first, _, _] = [1, 2, 3].map(|instance| join(&mut world, 0, instance));
+    let keys = keys_at(&mut world, "a", first, 0).await;
+    assert!((1..30).contains(&keys.len()), "{keys:?}");
+    assert_eq!(keys_at(&mut world, "b", first, 100).await, keys);
+
+    world.leave(first);
+    let moved = join(&mut world, 1, 1);
+    assert_eq!(keys_at(&mut world, "a", moved, 200).await, keys);
 }
 
 #[tokio::test]

@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 use std::time::{Duration, Instant};
 
-use sinew_services::choice::{BalanceConfig, Balancer, Candidate, Choice, InstanceId, Outcome, Pick};
+use sinew_services::choice::{BalanceConfig, Balancer, Candidate, Choice, InstanceId, KeyPosition, Outcome, Pick};
 use sinew_services::choice::{RetryBudget, RetryConfig};
 use sinew_wire::call::Strategy;
 use sinew_wire::{PeerId, ProviderHealth};
@@ -257,6 +257,25 @@ fn keys_stay_where_they_are() {
     let mut other = Balancer::new(BalanceConfig::default(), 99);
     other.set(&remotes(10).into_iter().rev().collect::<Vec<_>>(), now);
     assert_eq!(homes(&mut other), before);
+}
+
+#[test]
+fn a_program_that_is_listed_twice_keeps_its_keys_at_its_latest_node() {
+    let now = Instant::now();
+    let listed = |n, program, version| Candidate {
+        keys: KeyPosition::of_program((&id(9).node, program), version, n),
+        ..Candidate::new(id(n))
+    };
+    let homes = |candidates: &[Candidate], exclude: &[InstanceId]| -> Vec<_> {
+        let mut balancer = Balancer::new(BalanceConfig::default(), 1);
+        balancer.set(candidates, now);
+        let home = |key| balancer.choose(Choice { strategy: Strategy::Sticky, key: &[key] }, exclude, now);
+        (0..100_u8).map(home).map(|pick| pick.expect("somebody is there").id).collect()
+    };
+
+    let [former, latest, other] = [listed(0, 1, 1), listed(1, 1, 2), listed(2, 2, 1)];
+    assert_eq!(homes(&[former, latest, other], &[]), homes(&[latest, other], &[]));
+    assert_eq!(homes(&[former, latest, other], &[latest.id]), homes(&[former, other], &[]));
 }
 
 #[test]

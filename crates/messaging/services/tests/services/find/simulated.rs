@@ -172,6 +172,21 @@ async fn a_node_that_has_crashed_counts_while_its_providers_may_reconnect() {
     assert!(node.unseen("other").is_empty());
 }
 
+#[tokio::test(start_paused = true)]
+async fn calls_know_while_a_member_runs_the_last_release() {
+    let node = realm(1, &[]);
+    let has_older_nodes = async || node.providers(NAME, Duration::ZERO).await.expect("has one").has_older_nodes;
+    come_up(&node, 1);
+    assert!(!has_older_nodes().await);
+
+    let older = Traits { is_older: true, ..Traits::default() };
+    node.knowledge.send_modify(|knowledge| knowledge.came_up(id(2), older, 1, clock::now()));
+    assert!(has_older_nodes().await);
+
+    come_up(&node, 2);
+    assert!(!has_older_nodes().await);
+}
+
 fn come_up(node: &Node, member: u16) {
     node.knowledge.send_modify(|knowledge| knowledge.came_up(id(member), Traits::default(), 1, clock::now()));
 }
