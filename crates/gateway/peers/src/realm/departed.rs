@@ -4,7 +4,7 @@
 //! membership has forgotten a node, no cache may keep it.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use sinew_membership::{Membership, MembershipConfig};
 use sinew_pubsub::PubSub;
@@ -19,11 +19,9 @@ pub(super) fn interval(config: &MembershipConfig) -> Duration {
 pub(super) fn release(context: &Arc<Context>, membership: &Membership, pubsub: &PubSub) {
     context.overlay.forget_departed(|peer| membership.remembers(peer));
 
-    // These two caches are large, and the membership must not wait for their scans.
-    let shared = Arc::clone(context);
+    // This cache is large, and the membership must not wait for its scan.
     let pubsub = pubsub.clone();
     context.tasks.spawn(async move {
-        shared.calls.forget_departed(|peer| shared.members.get(peer).is_some(), Instant::now());
         pubsub.release_removed_nodes().await;
     });
 }

@@ -33,6 +33,10 @@ pub trait Directory: Send + Sync + 'static {
     fn providers_so_far(&self, name: &str, _since: Instant) -> Option<Arc<Providers>> {
         self.providers_now(name)
     }
+    /// See [`Discovery::is_listed`].
+    fn is_listed(&self, name: &str) -> bool {
+        self.providers_now(name).is_some()
+    }
     /// See [`Discovery::unseen`].
     fn unseen(&self, name: &str) -> Vec<PeerId>;
     /// See [`Discovery::arriving`].
@@ -86,6 +90,10 @@ impl Directory for Discovery {
 
     fn providers_so_far(&self, name: &str, since: Instant) -> Option<Arc<Providers>> {
         Self::providers_so_far(self, name, since)
+    }
+
+    fn is_listed(&self, name: &str) -> bool {
+        Self::is_listed(self, name)
     }
 
     fn unseen(&self, name: &str) -> Vec<PeerId> {

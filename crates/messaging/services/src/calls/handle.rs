@@ -1,6 +1,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use sinew_access::{Permit, SharedAccess};
 use sinew_connection::{CallQueue, clock};
@@ -38,7 +38,7 @@ impl Drop for Handle {
 }
 
 impl Calls {
-    /// Starts the background task, which handles timers and ended leases. Must be called in a tokio runtime.
+    /// Starts the background task, which handles timers, ended leases and departed procedures. Must be called in a tokio runtime.
     pub fn start(
         config: CallsConfig,
         node: PeerId,
@@ -50,7 +50,8 @@ impl Calls {
         let pulse = Pulse::new();
         let (shared, beats) = (Arc::clone(&router), pulse.beats());
         let task = tokio::spawn(async move {
-            tokio::join!(run_timers(&shared, beats), shared.remove_ended_providers());
+            let sweep = shared.procedures.sweep(&*shared.directory);
+            tokio::join!(run_timers(&shared, beats), shared.remove_ended_providers(), sweep);
         });
         Self(Arc::new(Handle { router, task, pulse }))
     }
@@ -136,13 +137,6 @@ impl Calls {
         for attempt in router.nodes.unreachable(&peer) {
             router.not_sent(attempt, "the provider's node can't be reached", now);
         }
-    }
-
-    /// Drops the routing state of the procedures that only departed nodes have provided, a minute after their last call.
-    /// `is_up` says whether another node is up. Scans all procedures, so call it periodically.
-    pub fn forget_departed(&self, is_up: impl Fn(&PeerId) -> bool, now: Instant) {
-        let router = self.router();
-        router.procedures.forget_departed(|node| *node == router.node || is_up(node), now);
     }
 
     /// Whether calls to or from this node are under way, or wait for a link to it.

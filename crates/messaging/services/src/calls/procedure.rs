@@ -488,8 +488,13 @@ impl Procedure {
         Arc::strong_count(self) == 1 && self.state.lock().lookups.is_empty()
     }
 
-    pub(crate) fn had_provider_on(&self, is_node: impl Fn(&PeerId) -> bool) -> bool {
-        self.state.lock().last_set.iter().flat_map(|set| &set.instances).any(|provider| is_node(&provider.node))
+    /// Asks for the series of its providers again. The metrics may have had no room for them before.
+    pub(crate) fn renew_series(&self) {
+        let mut state = self.state.lock();
+        let Some(set) = &state.set else { return };
+
+        let providers: Vec<&Provider> = set.instances.iter().filter(|one| self.admits(one)).collect();
+        state.series = series_by_slot(self, &providers, &state.balancer);
     }
 }
 

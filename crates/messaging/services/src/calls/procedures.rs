@@ -6,14 +6,18 @@ use std::time::{Duration, Instant};
 
 use hashbrown::{DefaultHashBuilder, HashMap};
 use parking_lot::RwLock;
+use sinew_connection::clock;
 use sinew_observe::ProcedureMetrics;
-use sinew_wire::PeerId;
 
+use crate::calls::directory::Directory;
 use crate::calls::procedure::Procedure;
 use crate::choice::{BalanceConfig, Balancer, RetryBudget, RetryConfig};
 
 /// How long after its last call a procedure is kept when its providers have gone. They may only be restarting.
-const KEPT_WITHOUT_PROVIDERS: Duration = Duration::from_secs(60);
+const KEPT_WITHOUT_PROVIDERS: Duration = Duration::from_secs(30);
+
+/// How often the table is searched for such procedures.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The procedures that were called recently.
 #[derive(Debug)]
@@ -86,13 +90,28 @@ impl Procedures {
         }
     }
 
-    /// Evicts the procedures that are no longer called, and whose providers were all on nodes that are not up.
-    pub(crate) fn forget_departed(&self, is_up: impl Fn(&PeerId) -> bool, now: Instant) {
+    /// Evicts departed procedures, and passes their places in the metrics to those that are called. Never returns.
+    pub(crate) async fn sweep(&self, directory: &dyn Directory) {
+        loop {
+            let since = self.millis(clock::now());
+            tokio::time::sleep(SWEEP_INTERVAL).await;
+            self.forget_departed(directory, clock::now());
+
+            let called = self.all().into_iter().filter(|one| one.used.load(Ordering::Relaxed) >= since);
+            for procedure in called {
+                procedure.renew_series();
+                tokio::task::consume_budget().await;
+            }
+        }
+    }
+
+    /// Evicts the procedures that are no longer called, and that nobody provides.
+    fn forget_departed(&self, directory: &dyn Directory, now: Instant) {
         let Some(cutoff) = self.millis(now).checked_sub(KEPT_WITHOUT_PROVIDERS.as_millis() as u64) else { return };
         let is_unused = |procedure: &Procedure| procedure.used.load(Ordering::Relaxed) <= cutoff;
 
         // Every call reads the table, so the scan does not lock it.
-        let departed = self.all().into_iter().filter(|one| is_unused(one) && !one.had_provider_on(&is_up));
+        let departed = self.all().into_iter().filter(|one| is_unused(one) && !directory.is_listed(&one.name));
         let names: Vec<_> = departed.map(|procedure| Arc::clone(&procedure.key)).collect();
 
         for name in names {

@@ -630,6 +630,11 @@ impl Discovery {
         self.shared().knowledge.borrow().arriving(clock::now())
     }
 
+    /// Whether the directory has an instance of this service. Asks no other node.
+    pub fn is_listed(&self, name: &str) -> bool {
+        self.shared().state.lock().directory.instances(name) > 0
+    }
+
     /// The current gauges and counters.
     pub fn stats(&self) -> Stats {
         let shared = self.shared();

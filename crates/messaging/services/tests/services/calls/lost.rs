@@ -217,23 +217,25 @@ fn calls_whose_turn_comes_too_late_are_refused_as_soon_as_that_is_known() {
     });
 }
 
-#[tokio::test]
-async fn a_procedure_is_forgotten_when_its_nodes_have_gone_and_nobody_calls_it() {
-    let mut world = World::new(3, &CallsConfig::default());
+#[tokio::test(start_paused = true)]
+async fn a_procedure_is_forgotten_when_its_providers_have_gone_and_nobody_calls_it() {
+    let mut world = World::new(2, &CallsConfig::default());
     let caller = world.client(0);
-    for (node, name) in ["here", "stays", "leaves"].into_iter().enumerate() {
+    for (number, (node, name)) in (1..).zip([(0, "here"), (1, "stays"), (0, "gone.here"), (1, "gone.there")]) {
         let provider = world.provider(node, name, idempotent());
-        world.call(caller, node as u64 + 1, name, b"");
+        world.call(caller, number, name, b"");
         work(&mut world, provider, caller, 1).await;
+        if name.starts_with("gone") {
+            world.leave(provider);
+        }
     }
 
-    let calls = &world.nodes[0].calls;
-    let kept_after = |seconds| {
-        calls.forget_departed(|node| *node == world.nodes[1].peer, Instant::now() + Duration::from_secs(seconds));
-        let mut names: Vec<_> = calls.view().procedures.into_iter().map(|procedure| procedure.name).collect();
+    let kept_after = async |seconds| {
+        tokio::time::sleep(Duration::from_secs(seconds)).await;
+        let mut names: Vec<_> = world.nodes[0].calls.view().procedures.into_iter().map(|one| one.name).collect();
         names.sort();
         names
     };
-    assert_eq!(kept_after(0), ["here", "leaves", "stays"]);
-    assert_eq!(kept_after(120), ["here", "stays"]);
+    assert_eq!(kept_after(25).await, ["gone.here", "gone.there", "here", "stays"]);
+    assert_eq!(kept_after(40).await, ["here", "stays"]);
 }
