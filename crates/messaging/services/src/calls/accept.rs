@@ -58,7 +58,8 @@ impl Router {
         if link.is_client() && request.inquiry.is_none() {
             self.metrics.calls(reply.status).inc();
             if let Some(procedure) = self.procedures.get(request.name, now) {
-                procedure.own_series().record(reply.status, None);
+                let version = requested_version(request).ok().flatten();
+                procedure.series_without_choice(version).record(reply.status, None);
             }
             // Invalid names are kept out of the live view.
             if self.metrics.events.wanted() && Topic::parse(request.name).is_ok() {

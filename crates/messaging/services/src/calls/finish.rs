@@ -294,8 +294,11 @@ fn count_for_procedure(call: &Call, status: Status, now: Instant) {
     }
 
     let has_latency = status != Status::Cancelled && !call.is_accepted();
-    let series = call.attempt().series.as_deref().unwrap_or_else(|| route.procedure.own_series());
-    series.record(status, has_latency.then(|| now.saturating_duration_since(spec.opened)));
+    let latency = has_latency.then(|| now.saturating_duration_since(spec.opened));
+    match &call.attempt().series {
+        Some(series) => series.record(status, latency),
+        None => route.procedure.series_without_choice(None).record(status, latency),
+    }
 }
 
 /// Whether the cache would have been used, if the argument and the result had each fitted into one frame.

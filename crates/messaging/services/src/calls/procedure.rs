@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use hashbrown::{HashMap, HashSet};
@@ -41,8 +41,6 @@ pub(crate) struct Procedure {
     /// For a version: keeps the whole procedure in the table, because offers name only that.
     _whole: Option<Arc<Self>>,
     versions: Mutex<Vec<Weak<Self>>>,
-    /// Counts the calls for which no provider was chosen.
-    own_series: OnceLock<Arc<CallSeries>>,
     metrics: ProcedureMetrics,
     /// Time of the last call, in milliseconds since the node started.
     pub(crate) used: AtomicU64,
@@ -77,6 +75,8 @@ struct State {
     /// The series of each listed provider's version, by the balancer's slots.
     series: Vec<Option<Arc<CallSeries>>>,
     answerers: Answerers,
+    /// Counts the calls for which no provider was chosen, while `set` has this revision.
+    own_series: Option<(Option<u64>, Arc<CallSeries>)>,
     retries: RetryBudget,
     set: Option<Arc<Providers>>,
     /// Discovery's revision when `set` was read.
@@ -169,7 +169,6 @@ impl Procedure {
             version: version.map(Arc::from),
             _whole: whole.cloned(),
             versions: Mutex::default(),
-            own_series: OnceLock::new(),
             metrics,
             used: AtomicU64::new(0),
             waiters: Mutex::default(),
@@ -179,6 +178,7 @@ impl Procedure {
                 candidates: Vec::new(),
                 series: Vec::new(),
                 answerers: Answerers::default(),
+                own_series: None,
                 retries,
                 set: None,
                 seen: 0,
@@ -203,13 +203,28 @@ impl Procedure {
         self.version.is_none() || self.version == provider.release
     }
 
-    /// The series of the calls for which no provider was chosen.
-    pub(crate) fn own_series(&self) -> &CallSeries {
-        let version = self.version.as_deref().unwrap_or_default();
-        self.own_series.get_or_init(|| match self.state.lock().candidates.is_empty() {
-            true => self.metrics.without_provider(&self.name, version),
-            false => self.metrics.of_provider(&self.name, version),
-        })
+    /// The series of a call for which no provider was chosen. Its version is the one that it has asked for, or else the
+    /// one that all providers have.
+    pub(crate) fn series_without_choice(&self, asked: Option<&str>) -> Arc<CallSeries> {
+        if let Some(version) = asked {
+            return self.metrics.without_provider(&self.name, version);
+        }
+
+        let mut state = self.state.lock();
+        let revision = state.set.as_ref().map(|set| set.revision);
+        if let Some((_, series)) = state.own_series.as_ref().filter(|(made_for, _)| *made_for == revision) {
+            return Arc::clone(series);
+        }
+
+        let providers = state.set.iter().flat_map(|set| &set.instances).filter(|one| self.admits(one));
+        let versions: HashSet<_> = providers.map(|one| one.release.as_deref().unwrap_or_default()).collect();
+        let series = match Vec::from_iter(versions)[..] {
+            [] => self.metrics.without_provider(&self.name, self.version.as_deref().unwrap_or_default()),
+            [shared] => self.metrics.of_provider(&self.name, shared),
+            _ => self.metrics.of_provider(&self.name, ""),
+        };
+        state.own_series = Some((revision, Arc::clone(&series)));
+        series
     }
 
     /// Passes an offer to the waiting calls for the provider's version, or else to the others. Returns whether it is taken.
@@ -491,6 +506,7 @@ impl Procedure {
     /// Asks for the series of its providers again. The metrics may have had no room for them before.
     pub(crate) fn renew_series(&self) {
         let mut state = self.state.lock();
+        state.own_series = None;
         let Some(set) = &state.set else { return };
 
         let providers: Vec<&Provider> = set.instances.iter().filter(|one| self.admits(one)).collect();
