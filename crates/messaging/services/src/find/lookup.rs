@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use hashbrown::HashSet;
+use hashbrown::{HashMap, HashSet};
 use sinew_connection::clock;
 use sinew_membership::knowledge::Knowledge;
 use sinew_wire::{LookupOutcome, LookupReport, PeerId, ServiceInstance};
@@ -203,6 +203,7 @@ impl Lookup<'_> {
         missing.sort_unstable();
         missing.dedup();
 
+        let found = self.without_moved(found, &listings);
         let outcome = match nothing {
             _ if !found.is_empty() => LookupOutcome::Found(found),
             ProvidersError::NotFound => LookupOutcome::NotFound,
@@ -211,5 +212,29 @@ impl Lookup<'_> {
             ProvidersError::Refused(refusal) => LookupOutcome::Refused(refusal),
         };
         LookupReport::new(outcome, missing, is_cut)
+    }
+
+    /// A client that has reconnected is still listed at its former node, until that node is known to have failed.
+    fn without_moved(
+        &self,
+        mut found: Vec<ServiceInstance>,
+        listings: &[(PeerId, Arc<Listing>)],
+    ) -> Vec<ServiceInstance> {
+        let (snapshot, now) = (self.shared.snapshot.load(), clock::now());
+        let here = snapshot.get(self.name).into_iter().flat_map(|service| service.live(now));
+        let here = here.map(|one| ((one.owner.peer, one.owner.instance), one.stamp.version, self.shared.node));
+        let elsewhere = listings
+            .iter()
+            .flat_map(|(_, listing)| &listing.instances)
+            .map(|one| ((one.instance.provider, one.instance.instance), one.extra.version.number, one.instance.node));
+
+        // A client that sends no versions stays listed everywhere.
+        let mut latest = HashMap::new();
+        for (client, version, node) in here.chain(elsewhere).filter(|(_, version, _)| *version > 0) {
+            let known = latest.entry(client).or_insert((version, node));
+            *known = (version, node).max(*known);
+        }
+        found.retain(|one| latest.get(&(one.provider, one.instance)).is_none_or(|(_, node)| *node == one.node));
+        found
     }
 }

@@ -13,7 +13,7 @@ use sinew_connection::clock;
 use sinew_membership::knowledge::{Knowledge, Requests, Standing, Traits};
 use sinew_observe::{Metrics, Registry};
 use sinew_overlay::RequestError;
-use sinew_services::find::{AnnounceSpec, Discovery, DiscoveryConfig, Network, Owner, ProvidersError};
+use sinew_services::find::{AnnounceSpec, Discovery, DiscoveryConfig, Network, Owner, ProvidersError, Stamp};
 use sinew_wire::{LookupOutcome, LookupReport, PeerId, Procedure, ProviderHealth};
 use tokio::sync::{Semaphore, watch};
 
@@ -78,16 +78,14 @@ fn id(number: u16) -> PeerId {
 }
 
 fn serve(node: &Discovery) {
+    serve_stamped(node, Stamp::default());
+}
+
+fn serve_stamped(node: &Discovery, stamp: Stamp) {
     let owner = Owner { session: 1, peer: id(u16::MAX), instance: 1 };
     let procedure = Some(Procedure::default());
-    let spec = AnnounceSpec {
-        lease: 1,
-        name: NAME.to_owned(),
-        ttl: Duration::ZERO,
-        metadata: Vec::new(),
-        procedure,
-        stamp: Default::default(),
-    };
+    let spec =
+        AnnounceSpec { lease: 1, name: NAME.to_owned(), ttl: Duration::ZERO, metadata: Vec::new(), procedure, stamp };
     node.announce(&UNRESTRICTED, owner, spec).expect("has room");
 }
 
@@ -212,6 +210,26 @@ async fn look_up(node: &Discovery, name: &str) -> (usize, Vec<PeerId>, Duration)
     let LookupReport { outcome, missing, .. } = node.lookup_report(&UNRESTRICTED, name, DEADLINE).await;
     let instances = if let LookupOutcome::Found(instances) = outcome { instances.len() } else { 0 };
     (instances, missing, begun.elapsed())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lookup_lists_a_client_that_has_moved_only_at_its_latest_node() {
+    for (versions, latest) in [([1, 2], id(1)), ([2, 1], id(0))] {
+        let metrics = Metrics::new(&mut Registry::default());
+        let (other, _) = Discovery::start(DiscoveryConfig::default(), id(1), None, None, metrics);
+        let (reachable, detours_from) = (BTreeMap::from([(id(1), other.clone())]), tokio::time::Instant::now());
+        let node = Node::start(0, Simulated { reachable, dials: Semaphore::new(DIALS), detours_from });
+        for (discovery, version) in [&node.discovery, &other].into_iter().zip(versions) {
+            serve_stamped(discovery, Stamp { version, ..Stamp::default() });
+        }
+        node.remote_changed(id(1), NAME, Some(1));
+
+        let outcome = node.lookup(&UNRESTRICTED, NAME, DEADLINE).await;
+        assert!(
+            matches!(&outcome, LookupOutcome::Found(all) if all.len() == 1 && all[0].node == latest),
+            "{outcome:?}"
+        );
+    }
 }
 
 #[tokio::test(start_paused = true)]
