@@ -47,6 +47,16 @@ def test_the_first_sticky_call_of_each_node_goes_to_the_same_provider(nodes: Nod
         assert len({node.sinew("call", "who", "--key=k").stdout for node in mesh}) == 1
 
 
+def test_a_large_argument_is_refused_with_its_limit_and_counts_under_the_version(nodes: Nodes) -> None:
+    (node,) = nodes.mesh(1)
+    with node.running("serve", "who", "--echo", "--metadata=version=2"):
+        wait_until(lambda: node.sinew("call", "who", "x", check=False).returncode == 0, "it is served")
+        for options, version in [((), "2"), (("--for-version=3",), "3")]:
+            done = node.sinew("call", "who", "x" * 100_000, "--strategy=all", *options, check=False)
+            assert b"at most 64 KiB" in done.stderr, done.stderr
+            assert node.metric(f'sinew_procedure_calls_total{{procedure="who",version="{version}",outcome="refused"}}') == 1
+
+
 def test_a_silent_node_is_a_failed_answer(nodes: Nodes) -> None:
     with providers(nodes, 3) as mesh:
         mesh[2].pause()

@@ -87,7 +87,7 @@ impl Router {
                     request.name,
                     ?asked,
                     ?allowed,
-                    "limits.max_call_deadline shortens the deadline of a call"
+                    "limits.max_call_deadline shortens the deadline of a call; an endless stream has no such limit"
                 );
             });
         }
@@ -178,7 +178,8 @@ impl Router {
             return Err(self.limit(Limit::CallDeadline, self.config.max_deadline.as_millis() as u64));
         }
         if request.strategy == Strategy::All && request.flags.contains(Flags::MORE) {
-            let text = "a call to all providers must fit into one frame";
+            let text = "the argument of a call to all providers may have at most 64 KiB; store a larger one as an \
+                        object, and pass its name";
             return Err(Rejection::Refused(Refusal::Unavailable(text.to_owned())));
         }
         let known = self.procedures.get(request.name, now);
