@@ -128,6 +128,19 @@ def test_a_removal_takes_the_dead_letters_along_and_names_the_copies(nodes: Node
     assert [line.split()[0] for line in said if "keeps" in line] == ["all", "twin"]
 
 
+def test_a_repeated_removal_takes_the_dead_letters_that_are_left(nodes: Nodes) -> None:
+    node = nodes.node(listen=())
+    bury(node, "mail", "old")
+    node.sinew("store", "backup", nodes.home / "backup")
+    for stream in ("mail", "dead-letters"):
+        node.sinew("stream", "rm", stream)
+    node.sinew("stream", "import", nodes.home / "backup", "dead-letters")
+    assert payloads(node, "dead-letters") == ["old"]
+
+    assert [node.sinew("stream", "rm", "mail", check=False).returncode for _ in range(2)] == [0, 4]
+    assert payloads(node, "dead-letters") == []
+
+
 def test_only_workers_and_managers_see_why_a_job_has_failed(nodes: Nodes) -> None:
     node = start(nodes, 4623)
     reads = "--read $queue.pay.> --read $dead.pay.>"

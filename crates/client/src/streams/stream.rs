@@ -158,6 +158,7 @@ impl Stream {
     ///
     /// # Errors
     /// The stream does not exist, or the permission is missing. After [`StreamError::Unknown`] it may be removed.
+    /// If its dead letters cannot be purged, the stream is gone, and a later call removes the letters.
     #[doc(alias = "delete")]
     pub async fn remove(&self) -> Result<(), StreamError> {
         self.client.shared().execute(Operation::Remove(self.name.clone())).await

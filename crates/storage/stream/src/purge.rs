@@ -27,6 +27,16 @@ impl State {
         if self.common.is_unbounded { Ok(()) } else { Err(Rejection::Invalid(advice.to_owned())) }
     }
 
+    /// Whether a purge may find a message. That is `true` if the search would take more than one step.
+    pub fn may_have_any(&self, Purge { scope, from, through, .. }: &Purge) -> bool {
+        let stream = self.with_id_and_name(scope.stream_id, &scope.stream);
+        let (Ok(stream), Ok(filter)) = (stream, Filter::new(&scope.topics, scope.filtered)) else { return false };
+
+        let runs = filter.candidates(&stream.index, *from, &*self.common.tables);
+        let mut within = runs.take_while(|run| run.first() <= *through).enumerate();
+        within.any(|(seen, run)| seen == MAX_SCAN || filter.matches(&run.label.topic))
+    }
+
     pub(crate) fn clear(&mut self, purge: Purge, batch: u64) -> Result<Response, Rejection> {
         let rules = self.with_id(purge.scope.stream_id, &purge.scope.stream)?.rules();
         if rules.is_some_and(|rules| rules.allow_rollup) {
