@@ -261,6 +261,10 @@ impl Delivery {
         self.blocked.push(part);
     }
 
+    pub(crate) const fn has_used_workers(&self) -> bool {
+        !self.worker_jobs.is_empty()
+    }
+
     /// Whether runs of this publisher still wait for a worker. If so, the publisher is woken when the worker advances.
     pub(crate) fn workers_pending(&self) -> bool {
         if self.worker_jobs.is_empty() {

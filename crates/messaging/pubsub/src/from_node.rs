@@ -1,5 +1,7 @@
 //! Receives the runs and control frames that another node sends.
 
+mod order;
+
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -18,6 +20,7 @@ use sinew_wire::{MeshControl, Refusal};
 use tokio::sync::Notify;
 use tracing::warn;
 
+use self::order::Lagging;
 use crate::config::RunLimits;
 use crate::confirm::Outcome;
 use crate::hub::{Hub, PubSub};
@@ -28,7 +31,7 @@ use crate::persistent::spread::NOTES;
 use crate::publisher::{Publisher, Sender, Submission};
 use crate::reassembly::Reassembly;
 use crate::route::Audience;
-use crate::run::{Block, Origin};
+use crate::run::{Block, Origin, Run};
 use crate::subscription::Subscription;
 use crate::time_slice::TimeSlice;
 use crate::wants::Wants;
@@ -73,6 +76,7 @@ pub struct Inbound {
     origins: LruCache<Origin, RemotePublisher>,
     /// Publishers that are blocked or wait for confirmations.
     busy: HashSet<Origin>,
+    lagging: Lagging,
     /// The earliest deadline of a busy publisher. May be too early.
     due: Option<Instant>,
     blocked: usize,
@@ -115,6 +119,7 @@ impl PubSub {
             // Bounded by `make_room`, which prefers to evict an idle publisher.
             origins: LruCache::unbounded(),
             busy: HashSet::new(),
+            lagging: Lagging::default(),
             due: None,
             blocked: 0,
             pending: 0,
@@ -230,6 +235,8 @@ impl Inbound {
             passed_on: header.flags.contains(Flags::PASSED_ON),
             stored: header.flags.contains(Flags::STORED) || origin.instance == DURABLE_INSTANCE,
         };
+        let ahead = self.lagging.ahead_of(&origin);
+        let source = if ahead.is_empty() { source } else { self.wait_behind(&ahead, &origin, &run, now) };
         let submission = Submission {
             run,
             wants: wants(header.flags),
@@ -238,19 +245,47 @@ impl Inbound {
             require_subscribers: false,
         };
         source.publisher.submit_to(submission, audience, header.ack, now);
-        self.searched |= source.publisher.has_searched();
+        let (has_searched, may_lag) = (source.publisher.has_searched(), source.publisher.may_have_undelivered());
+        let mut behind = None;
         source.unchecked += bytes;
         if source.unchecked >= CHECK_BYTES {
             source.unchecked = 0;
             let percent = (source.publisher.fullest_queue_here(now) * 100.0) as u8;
             if std::mem::replace(&mut source.was_behind, percent >= BEHIND_PERCENT) || source.was_behind {
-                remote.report_behind(&origin, percent);
+                behind = Some(percent);
             }
         }
         source.pending += bytes;
+
         self.pending += bytes;
+        self.searched |= has_searched;
+        if let Some(percent) = behind {
+            self.remote.report_behind(&origin, percent);
+        }
+        if may_lag {
+            self.lagging.add(&origin);
+        }
         self.update_publisher(&origin, now);
         Ok(())
+    }
+
+    /// Makes the publisher of `origin` wait until those `ahead` have delivered their runs on the topics of this run.
+    #[cold]
+    fn wait_behind(&mut self, ahead: &[Origin], origin: &Origin, run: &Run, now: Instant) -> &mut RemotePublisher {
+        let mut fences = Vec::new();
+        for other in ahead {
+            match self.origins.peek_mut(other) {
+                Some(source) if source.publisher.has_undelivered() => {
+                    fences.extend(source.publisher.fence_for(run.names()));
+                    self.update_publisher(other, now);
+                }
+                _ => self.lagging.remove(other),
+            }
+        }
+
+        let source = self.origins.peek_mut(origin).expect("the caller has inserted it");
+        fences.into_iter().for_each(|fence| source.publisher.wait_behind(fence));
+        source
     }
 
     /// Handles the body of a piece frame. An error is the peer's fault and ends the link.
@@ -476,6 +511,7 @@ impl Inbound {
         // Dropping the publisher counts its blocked runs as missed.
         let Some((origin, source)) = gone else { return };
         self.busy.remove(&origin);
+        self.lagging.remove(&origin);
         self.blocked -= usize::from(source.blocked);
         self.pending = self.pending.saturating_sub(source.pending + source.parked);
         if source.held.is_some() {

@@ -36,6 +36,12 @@ impl Publisher {
         self.is_blocked() || self.delivery.has_parked() || self.delivery.workers_pending()
     }
 
+    /// Like [`Self::has_undelivered`], but it takes no lock, and so is `true` once a delivery worker was used.
+    #[inline]
+    pub(crate) fn may_have_undelivered(&self) -> bool {
+        self.is_blocked() || self.delivery.has_parked() || self.delivery.has_used_workers()
+    }
+
     /// Keeps a post until all runs so far are queued for their subscribers, and stored.
     pub fn put(&mut self, post: Post) {
         if self.is_blocked() || self.delivery.workers_pending() {

@@ -18,7 +18,7 @@ impl Run {
     }
 
     /// Its topics, some perhaps more than once.
-    pub fn names(&self) -> impl Iterator<Item = &str> {
+    pub fn names(&self) -> impl Iterator<Item = &str> + Clone {
         self.topics.as_deref().map_or(self.topic.as_str(), TopicList::as_str).split(' ')
     }
 }

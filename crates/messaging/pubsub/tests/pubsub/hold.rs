@@ -11,6 +11,7 @@ use sinew_observe::DropReason;
 use sinew_pubsub::{ForwardConfig, PubSubConfig, SubscriptionSpec, Wants};
 use sinew_wire::entry::Entry;
 use sinew_wire::forward::{Flags, ForwardHeader, GroupList, Groups};
+use sinew_wire::stream::DURABLE_INSTANCE;
 use sinew_wire::{Control, MeshControl, PeerId, Policy, PublishResult, Refusal};
 use tokio::sync::Notify;
 
@@ -103,6 +104,52 @@ async fn a_slow_blocking_subscriber_holds_back_its_publisher_and_nobody_else() {
     for node in &mesh.nodes {
         assert_eq!(node.service.metrics.dropped_sum(), 0);
     }
+}
+
+#[tokio::test]
+async fn durable_and_plain_messages_keep_their_order_for_a_subscriber_that_is_behind() {
+    let mut mesh = Mesh::new(2);
+    let slow = mesh.nodes[1].service.client(1);
+    let blocking = slow.subscribe_with(1, "a", tight);
+    let mut paths = [2, DURABLE_INSTANCE].map(|instance| mesh.nodes[0].service.client(instance));
+    mesh.join();
+
+    let sent = numbers(0..24);
+    for (index, payload) in sent.iter().enumerate() {
+        paths[index / 3 % 2].publish("a", &[payload]);
+        mesh.flow();
+    }
+
+    let mut got = Vec::new();
+    for _ in 0..4 * sent.len() {
+        let read = slow.payloads(1);
+        blocking.grant(10 * read.len() as u64).expect("credit for what was sent");
+        got.extend(read);
+        mesh.flow();
+    }
+    assert_eq!(got, sent);
+}
+
+#[tokio::test]
+async fn a_durable_message_does_not_overtake_those_that_wait_for_a_delivery_worker() {
+    let mut mesh = Mesh::new(2);
+    let (crowd, staying) = (mesh.nodes[1].service.client(1), mesh.nodes[1].service.client(2));
+    let leaving: Vec<_> = (1..200).map(|number| crowd.subscribe(number, "a")).collect();
+    staying.subscribe(1, "a");
+    let [mut plain, mut durable] = [3, DURABLE_INSTANCE].map(|instance| mesh.nodes[0].service.client(instance));
+    mesh.join();
+
+    plain.publish("a", &["running"]);
+    mesh.flow();
+    // With few subscribers, the next message needs no worker.
+    leaving.iter().for_each(|subscription| mesh.nodes[1].service.hub.unsubscribe(subscription));
+    durable.publish("a", &["done"]);
+
+    for _ in 0..10 {
+        mesh.flow();
+        tokio::task::yield_now().await;
+    }
+    assert_eq!(staying.payloads(1), ["running", "done"]);
 }
 
 #[tokio::test]
