@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::access::Trust;
 use crate::client::Client;
-use crate::config::{Config, DEFAULT_MAX_CALLS, DEFAULT_MAX_IN_FLIGHT, Reconnect};
+use crate::config::{Config, DEFAULT_MAX_CALLS, DEFAULT_MAX_IN_FLIGHT, Reconnect, StrandedCount};
 use crate::defaults::{Defaults, Variables};
 use crate::dial::Connector;
 use crate::error::calls::{AppError, CallError};
@@ -76,6 +76,7 @@ impl Client {
                 reads_count_silence: true,
                 reconnect: Reconnect::default(),
                 node_ended: CancellationToken::new(),
+                stranded: None,
                 retry_first: false,
                 max_in_flight: DEFAULT_MAX_IN_FLIGHT,
                 max_calls: DEFAULT_MAX_CALLS,
@@ -97,10 +98,16 @@ impl Builder {
     }
 
     /// For `Node::client`. The client connects only to `address`, and closes when `ended` has been cancelled and its
-    /// connection is lost.
+    /// connection is lost. Closing it fails unless `stranded` returns 0.
     #[doc(hidden)]
-    pub fn embedded_node(mut self, address: Option<Address>, ended: CancellationToken) -> Self {
+    pub fn embedded_node(
+        mut self,
+        address: Option<Address>,
+        ended: CancellationToken,
+        stranded: impl Fn() -> u64 + Send + Sync + 'static,
+    ) -> Self {
         self.servers = Some(Ok(Vec::from_iter(address)));
+        self.config.stranded = Some(StrandedCount(Arc::new(stranded)));
         self.config.node_ended = ended;
         self
     }

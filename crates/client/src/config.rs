@@ -1,5 +1,6 @@
 //! The settings that a client keeps after it has connected.
 
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,6 +11,16 @@ use crate::login::Login;
 
 pub(crate) const DEFAULT_MAX_CALLS: usize = 256;
 pub(crate) const DEFAULT_MAX_IN_FLIGHT: usize = 4096;
+
+/// Asks an embedded node for the count of [`FlushError::Stranded`](crate::FlushError::Stranded).
+#[derive(Clone)]
+pub(crate) struct StrandedCount(pub(crate) Arc<dyn Fn() -> u64 + Send + Sync>);
+
+impl fmt::Debug for StrandedCount {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("StrandedCount")
+    }
+}
 
 /// See [`Builder`](crate::Builder) for the meaning of each field.
 #[derive(Debug, Clone)]
@@ -29,6 +40,7 @@ pub(crate) struct Config {
     pub(crate) reconnect: Reconnect,
     /// Cancelled when the only node of this client has ended. Most clients have no such node.
     pub(crate) node_ended: CancellationToken,
+    pub(crate) stranded: Option<StrandedCount>,
     pub(crate) retry_first: bool,
     pub(crate) max_in_flight: usize,
     pub(crate) max_calls: usize,

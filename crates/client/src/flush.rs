@@ -61,7 +61,8 @@ impl Client {
     /// Not cancel safe: the client may have withdrawn its procedures and refuse new work, with the connection open.
     ///
     /// # Errors
-    /// The same as for [`Client::flush`], and [`FlushError::Timeout`]. The connection has ended in any case.
+    /// The same as for [`Client::flush`], [`FlushError::Timeout`] and [`FlushError::Stranded`]. The connection has
+    /// ended in any case.
     #[doc(alias = "drain", alias = "disconnect", alias = "shutdown")]
     pub async fn close(&self) -> Result<(), FlushError> {
         let shared = self.shared();
@@ -76,7 +77,16 @@ impl Client {
             shared.stopped.cancel();
             shared.done.cancelled().await;
         }
-        flushed.unwrap_or(Err(if awaits_store { FlushError::Unconfirmed(limit) } else { FlushError::Timeout(limit) }))
+        flushed.unwrap_or(Err(if awaits_store {
+            FlushError::Unconfirmed(limit)
+        } else {
+            FlushError::Timeout(limit)
+        }))?;
+
+        match shared.config.stranded.as_ref().map_or(0, |count| count.0()) {
+            0 => Ok(()),
+            stranded => Err(FlushError::Stranded(stranded)),
+        }
     }
 }
 

@@ -88,6 +88,7 @@ mod replicated_log;
 mod retained;
 mod runtime_dir;
 mod snapshots;
+mod unsent;
 #[cfg_attr(not(feature = "leaves"), path = "without/uplinks.rs")]
 mod uplinks;
 

@@ -31,6 +31,7 @@ use crate::optimisation::warn_if_unoptimised;
 use crate::otlp::Otlp;
 use crate::protocols::ProtocolServer;
 use crate::retained::RetainedValues;
+use crate::unsent::Unsent;
 use crate::uplinks::Leaves;
 use crate::{Settings, StartError, component_config, format_size, former_realms, former_store, memory, snapshots};
 
@@ -193,7 +194,9 @@ impl Node {
         });
 
         let builder = Client::builder().ignore_environment().realm(self.realm_name());
-        builder.embedded_node(nearest.cloned(), self.ended.clone()).connect().await
+        let (handles, saves_values) = (Arc::downgrade(&self.handles), self.retained.saves_sdk_values());
+        let stranded = move || handles.upgrade().map_or(0, |handles| Unsent::of(&handles).stranded(saves_values));
+        builder.embedded_node(nearest.cloned(), self.ended.clone(), stranded).connect().await
     }
 
     /// The node's identity.

@@ -268,6 +268,10 @@ pub enum FlushError {
     /// [`Client::last_denial`](crate::Client::last_denial) gives the reason.
     #[error("messages were dropped: the access list does not allow publishing on their topic")]
     Denied,
+    /// Only from closing the client of `Node::client`. The node was told where its realm is and has never met it, so this
+    /// many messages and retained values exist nowhere else. Values that are saved in a data directory don't count.
+    #[error("the node has never reached its realm, so no other node has got {0} of its messages and retained values")]
+    Stranded(u64),
 }
 
 fn size_advice(limit: Limit) -> String {

@@ -101,6 +101,7 @@ fn errors_of_connections_and_messages_say_their_cause_once() {
         NotStored => FlushError::NotStored(RefusedRun::StoreFull),
         Unconfirmed => FlushError::Unconfirmed(TIME),
         Denied => FlushError::Denied,
+        Stranded => FlushError::Stranded(1),
         Closed => FlushError::Closed,
     });
 }

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU16, AtomicU32, Ordering};
 use std::time::Duration;
 
-use sinew_client::{Client, Event, Service};
+use sinew_client::{Client, Event, FlushError, Service};
 use sinew_node::{Node, Settings};
 
 use crate::soon::soon;
@@ -91,7 +91,7 @@ async fn a_node_that_has_not_reached_its_realm_does_not_take_unknown_for_none() 
 async fn messages_and_unsaved_values_are_stranded_if_the_named_realm_was_never_met() {
     let stranded = async |has_seed: bool, has_data_dir: bool| {
         let dir = tempfile::tempdir().expect("a directory");
-        let Program { node, client } = Program::start(|settings| {
+        let Program { node, .. } = Program::start(|settings| {
             settings.mesh.listen = Some(vec!["/ip4/127.0.0.1/tcp/0".to_owned()]);
             settings.mesh.bootstrap = if has_seed { dead_seed() } else { Vec::new() };
             settings.data_dir = has_data_dir.then(|| dir.path().to_owned());
@@ -99,13 +99,17 @@ async fn messages_and_unsaved_values_are_stranded_if_the_named_realm_was_never_m
         })
         .await;
 
+        let client = node.client().await.expect("connects");
         let _own = client.subscribe("state").await.expect("subscribes");
         for topic in ["state", "alarm"] {
             client.message(topic).payload("on").retain().publish().await.expect("is published");
         }
         client.publish("news", "lost").await.expect("is published");
-        client.close().await.expect("closes");
-        node.close().await.stranded
+        client.flush().await.expect("works offline");
+
+        let (closed, stranded) = (client.close().await, node.close().await.stranded);
+        assert_eq!(closed.err(), (stranded > 0).then_some(FlushError::Stranded(stranded)));
+        stranded
     };
 
     assert_eq!(tokio::join!(stranded(true, false), stranded(true, true), stranded(false, false)), (3, 1, 0));

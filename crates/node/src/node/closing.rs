@@ -4,13 +4,13 @@ use std::pin::pin;
 use std::time::Duration;
 
 use sinew_connection::clock;
-use sinew_pubsub::EarlyMessages;
 use tokio::time::timeout;
 use tracing::{info, warn};
 
 use super::Node;
 use crate::drain::{DrainBudget, Step};
 use crate::fixed_ports::released;
+use crate::unsent::Unsent;
 use crate::{Settings, replicated_log};
 
 /// Time reserved at the end of a drain for goodbyes to other nodes.
@@ -52,7 +52,7 @@ pub struct Closed {
     pub discarded: u64,
     /// Those of the discarded messages and retained values that the realm never had a chance to get: the node has
     /// bootstrap addresses or an invite with hosts, and has not met its realm. Values that are saved in the data
-    /// directory don't count, because the next run passes them on. A script should fail unless this is 0.
+    /// directory don't count, because the next run passes them on. Closing the client of [`Node::client`] fails unless this is 0.
     pub stranded: u64,
     /// Clients disconnected at the drain timeout with messages still queued.
     pub cut: usize,
@@ -183,7 +183,10 @@ impl Node {
         }
         self.handles.log.wait_for_others(left(Step::Clients)).await;
         let _late = timeout(replicated_log::DRAIN_STEP, self.handles.streams.store_queued()).await;
-        let (never_sent, plain) = self.never_sent();
+        let (unsent, unheard) = (Unsent::of(&self.handles), self.handles.pubsub.early_messages().unheard);
+        if unheard > 0 {
+            warn!(messages = unheard, "messages have reached nobody, because this node had not met its realm yet");
+        }
         let _late = timeout(replicated_log::DRAIN_STEP, self.handles.log.stop()).await;
 
         // Links close after the clients, whose last messages may still be on their way to other nodes.
@@ -198,10 +201,10 @@ impl Node {
         if undelivered > 0 {
             warn!(messages = undelivered, "the node stops with messages that other nodes have not confirmed");
         }
-        let values = self.lacks_named_realm().then(|| self.values_only_here());
+        let (if_saved, if_unsaved) = (unsent.stranded(true), unsent.stranded(false));
         let _late = timeout(longest_left().max(GOODBYES), self.handles.realm.leave()).await;
         let are_saved = self.retained.save().await;
-        let stranded = values.map_or(0, |values| if are_saved { plain } else { plain + values });
+        let stranded = if are_saved { if_saved } else { if_unsaved };
 
         // Traces go last, to include the deliveries made during the drain.
         #[cfg(feature = "otlp")]
@@ -211,30 +214,13 @@ impl Node {
         if cut > 0 {
             warn!(cut, "the drain timed out with messages still queued for clients");
         }
-        let discarded = never_sent + undelivered + u64::from(!is_uplink_empty);
+        let discarded = unsent.messages() + undelivered + u64::from(!is_uplink_empty);
         if let Some(admin) = &self.admin {
             // The next run passes on the retained values that are saved.
-            let lost = if are_saved { plain + unconfirmed + u64::from(!is_uplink_empty) } else { discarded };
+            let lost = if are_saved { unsent.plain() + unconfirmed + u64::from(!is_uplink_empty) } else { discarded };
             admin.report_drain(lost.max(stranded));
         }
         Closed { discarded: discarded.max(stranded), stranded, cut }
-    }
-
-    /// Whether the node was told where its realm is, and has not met it.
-    fn lacks_named_realm(&self) -> bool {
-        self.handles.realm.others.as_ref().is_some_and(|others| others.mesh.view().borrow().lacks_named_realm())
-    }
-
-    /// For a node that has not met its realm. Other offline programs have copies of its values, and the last of them
-    /// answers for all.
-    fn values_only_here(&self) -> u64 {
-        let pubsub = &self.handles.pubsub;
-        let own = pubsub.early_messages().retained;
-        if self.peers().is_empty() {
-            own.max(pubsub.retained_stats().values as u64)
-        } else {
-            own.min(pubsub.retained_at_risk() as u64)
-        }
     }
 
     /// Waits for the store for up to `usual`, and for up to `longest` while other nodes may still answer for it.
@@ -254,24 +240,6 @@ impl Node {
                 return warn!("the drain timed out with unacknowledged messages still waiting for the store");
             }
             wait = POLL_INTERVAL;
-        }
-    }
-
-    /// The messages that still wait for the store, and those that came before the node knew of any subscribers. The
-    /// second count leaves out the early messages that live on as retained values.
-    fn never_sent(&self) -> (u64, u64) {
-        let EarlyMessages { unheard, retained, unheard_retained } = self.handles.pubsub.early_messages();
-        if unheard > 0 {
-            warn!(messages = unheard, "messages have reached nobody, because this node had not met its realm yet");
-        }
-
-        // A node that does not know the streams keeps every message for the store, so these are the same messages.
-        let intake = self.handles.pubsub.intake();
-        let (waiting, plain) = (intake.messages(), unheard - unheard_retained);
-        if intake.is_in_doubt() {
-            (unheard.max(waiting), plain.max(waiting.saturating_sub(retained)))
-        } else {
-            (unheard + waiting, plain + waiting)
         }
     }
 }

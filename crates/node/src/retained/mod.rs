@@ -106,6 +106,11 @@ impl RetainedValues {
         Arc::clone(saver).save().await.is_some() && self.includes_sdk
     }
 
+    /// Whether a flush of an SDK client waits until its values are in the data directory.
+    pub(crate) const fn saves_sdk_values(&self) -> bool {
+        self.saver.is_some() && self.includes_sdk
+    }
+
     fn export(&self, readings: &Readings) {
         let read = |field: fn(RetainedStats) -> u64| {
             let pubsub = self.pubsub.clone();
