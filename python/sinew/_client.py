@@ -122,6 +122,12 @@ class Client(Closing):
         return self._native.id()
 
     @property
+    def stale_reads(self) -> int:
+        """How many results of the store may have been out of date. It also counts those that cannot carry a mark, such
+        as a missing key of a copy that lags."""
+        return self._native.stale_reads()
+
+    @property
     def connection(self) -> records.Connection | None:
         """`None` while the client is disconnected."""
         row = self._native.connection()

@@ -176,6 +176,10 @@ class Client(_Closing[_client.Client]):
         return self._inner.id
 
     @property
+    def stale_reads(self) -> int:
+        return self._inner.stale_reads
+
+    @property
     def connection(self) -> records.Connection | None:
         return self._inner.connection
 

@@ -134,6 +134,10 @@ impl Client {
         Ok(self.sdk()?.peer_id().to_string())
     }
 
+    fn stale_reads(&self) -> PyResult<u64> {
+        Ok(self.sdk()?.stale_reads())
+    }
+
     /// The server, the node's id and the largest message, while connected.
     fn connection(&self) -> PyResult<Option<(String, String, usize)>> {
         Ok(self.sdk()?.connection().map(|to| (to.server.to_string(), to.node.to_string(), to.max_message_bytes)))

@@ -79,7 +79,6 @@ RENAMED = {
 NOT_NEEDED = {
     "Bucket.existing": "a handle asks nothing until it is used",
     "Objects.existing": "the same",
-    "Client.stale_reads": "each goes to `logging`",
     "Reader.last_seq_at_start": "`follow=False` and `CaughtUp` mark the end",
     "Reader.into_stream": "a `Feed` is an iterator",
     "Watch.into_stream": "the same",

@@ -6,7 +6,7 @@ import signal
 from datetime import UTC, datetime, timedelta
 
 import pytest
-from conftest import pause, program, wait_until
+from conftest import command, pause, program, wait_until
 
 import sinew
 
@@ -252,3 +252,26 @@ async def test_a_flush_fails_if_the_stream_has_refused_a_plain_publish(client):
     await client.publish("tiny.a", "refused")
     with pytest.raises(sinew.Error, match="not stored"):
         await client.flush()
+
+
+def test_a_missing_key_of_a_copy_that_lags_counts_as_a_stale_read(hub: sinew.blocking.Client) -> None:
+    hub.bucket("config").put("mode", "on")
+    command("key", "new", "--identity", "leaf.id")
+    uplink = {
+        "uplink.identity": "leaf.id",
+        "uplink.hub": hub.node.addresses[0],
+        "uplink.copies": "kv config --from-hub",
+    }
+
+    with sinew.blocking.embedded(data_dir="leaf", settings=uplink) as leaf:
+        wait_until(lambda: leaf.streams())
+        config = leaf.bucket("config")
+
+        def is_marked() -> bool:
+            before = leaf.stale_reads
+            assert config.get("other") is None
+            return leaf.stale_reads > before
+
+        wait_until(lambda: config.get("mode") and not is_marked())
+        hub.close()
+        wait_until(is_marked)

@@ -182,3 +182,22 @@ async def test_the_copy_of_a_leaf_says_that_its_origin_is_lost(nodes, jetstream)
     assert [curl(leaf, f"/kv/config/{key}").headers["Sinew-Stale"] for key in ("mode", "other")] == ["true", "true"]
     [state] = await states(js, "KV_config")
     assert state["active"] > 1 and state["error"]
+
+
+async def test_single_messages_and_objects_of_a_stalled_mirror_are_partial(nodes, jetstream):
+    node = nodes.node(listen=("nats",))
+    js = await jetstream(node)
+    node.sinew("object", "put", "files/app", input=b"old")
+    renamed = [{"src": "$O.files.>", "dest": "$O.copy.>"}]
+    await declare(js, "OBJ_copy", mirror={"name": "OBJ_files", "subject_transforms": renamed})
+    await caught_up(js, "OBJ_copy")
+
+    def codes(*flags):
+        lines = "object get copy/app", "object get copy/new", "object ls copy", "stream get OBJ_copy", "stream get OBJ_copy 99"
+        return [node.sinew(*line.split(), *flags, check=False).returncode for line in lines]
+
+    assert codes() == [0, 4, 0, 0, 4]
+    await js.delete_stream("OBJ_files")
+    wait_for_finding(node, "warning", "the copy OBJ_copy is stalled")
+    assert (codes(), codes("--stale")) == ([3] * 5, [0, 4, 0, 0, 4])
+    assert json.loads(node.sinew("object", "ls", "copy", "--json", "--stale").stdout)["stale"]

@@ -31,12 +31,18 @@ pub(crate) enum ObjectCommand {
         /// Write this file, as cp would. It changes only when the object is whole, and keeps its mode and owner
         #[arg(long, value_name = "FILE")]
         file: Option<PathBuf>,
+        /// Accept the data of a copy that lags, instead of exit code 3
+        #[arg(long, env = "SINEW_OBJECT_GET_STALE", hide_env = true)]
+        stale: bool,
     },
     /// List the objects of a store, or else the stores
     #[command(alias = "list")]
     Ls {
         /// Name of the store
         store: Option<String>,
+        /// Accept the data of a copy that lags, instead of exit code 3
+        #[arg(long, env = "SINEW_OBJECT_LS_STALE", hide_env = true)]
+        stale: bool,
     },
     /// Remove an object; exit code 4 if there is none
     #[command(aliases = ["remove", "delete"])]

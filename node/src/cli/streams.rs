@@ -139,6 +139,9 @@ pub(crate) struct StreamGet {
     /// Print the exact bytes, without a newline
     #[arg(long)]
     pub(crate) raw: bool,
+    /// Accept the data of a copy that lags, instead of exit code 3
+    #[arg(long, env = "SINEW_STREAM_GET_STALE", hide_env = true)]
+    pub(crate) stale: bool,
 }
 
 #[derive(Debug, Args)]

@@ -14,7 +14,6 @@ use sinew_wire::stream::{
 use super::error::StreamError;
 use super::receipt::Receipt;
 use super::requests::check_size;
-use super::staleness::check_copy;
 use super::writes::NO_ANSWER;
 use crate::client::Client;
 use crate::clock::deadline_in;
@@ -256,12 +255,6 @@ impl Client {
             (Response::Copies(mut copies, _), _) => Ok(copies.pop()),
             _ => Err(StreamError::Protocol),
         }
-    }
-
-    /// Counts a [stale read](Self::stale_reads) if a stream is a copy that is out of date.
-    #[doc(hidden)]
-    pub async fn warn_of_stale_copy(&self, name: &str) {
-        check_copy(self.shared(), name).await;
     }
 
     /// How the copy of a stream is doing, if it is copied.

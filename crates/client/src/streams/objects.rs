@@ -316,7 +316,8 @@ impl Objects {
         Ok(())
     }
 
-    /// The description of an object, if there is one.
+    /// The description of an object, if there is one. On a copy that lags, this and every other read counts in
+    /// [`Client::stale_reads`].
     ///
     /// # Errors
     /// The object store does not exist, the client may not read it, or it does not answer in time.
@@ -336,10 +337,7 @@ impl Objects {
         name: &str,
         mut output: impl AsyncWrite + Unpin + Send,
     ) -> Result<Option<ObjectInfo>, ObjectError> {
-        let Some(mut info) = self.info(name).await? else {
-            self.client.warn_of_stale_copy(&self.stream_name()).await;
-            return Ok(None);
-        };
+        let Some(mut info) = self.info(name).await? else { return Ok(None) };
         let mut store = self.clone();
         if let [Some(bucket), Some(name)] = ["bucket", "name"].map(|field| info.options["link"][field].as_str()) {
             store = Self::existing(&self.client, bucket);
@@ -388,7 +386,7 @@ impl Objects {
     /// # Errors
     /// Those of [`Objects::info`].
     pub async fn list(&self) -> Result<Vec<ObjectInfo>, StreamError> {
-        let mut reader = self.matching(self.topic("M", ">")).read(Start::Last).await?;
+        let mut reader = self.matching(self.topic("M", ">")).read_current(Start::Last).await?;
         let mut objects = std::collections::BTreeMap::new();
         loop {
             match reader.next().await? {

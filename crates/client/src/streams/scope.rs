@@ -4,6 +4,7 @@ use sinew_wire::stream::{Request, Response, Scope, StreamInfo, TopicInfo, TopicQ
 
 use super::error::StreamError;
 use super::message::{StoredMessage, Unread};
+use super::staleness::check_copy;
 use crate::client::Client;
 
 /// The messages that match `filter`, or all if it is empty.
@@ -21,7 +22,12 @@ impl Client {
                 Unread::decode(self.shared().ask(&Request::Select(scope.clone(), which.clone())).await?)?;
             match (unread.pop(), which) {
                 (None, Which::Last(_)) if !page.at_end => which = Which::Last(page.next),
-                (found, _) => return Ok(found),
+                (found, _) => {
+                    if page.is_of_copy() {
+                        check_copy(self.shared(), &scope.stream).await;
+                    }
+                    return Ok(found);
+                }
             }
         }
     }

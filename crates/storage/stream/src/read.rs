@@ -35,6 +35,13 @@ impl Selection {
     }
 }
 
+impl Stream {
+    /// Whether it is a copy of streams elsewhere.
+    pub(crate) fn may_lag(&self) -> bool {
+        self.fed.is_some() || self.copy.is_some_and(|copy| copy.direction != CopyDirection::ToHub)
+    }
+}
+
 impl State {
     /// All streams, sorted by name.
     pub fn streams(&self) -> impl Iterator<Item = StreamInfo> {
@@ -97,8 +104,7 @@ impl State {
     pub fn get(&self, topic: &str) -> Result<Selection, Rejection> {
         let stream = self.storing(topic)?;
         let value = stream.current(topic, &*self.common.tables).map(|run| Piece::single(&run, run.last));
-        let is_copy = stream.fed.is_some() || stream.copy.is_some_and(|copy| copy.direction != CopyDirection::ToHub);
-        Ok(Selection::new(value.into_iter().collect(), Page::of_key(is_copy)))
+        Ok(Selection::new(value.into_iter().collect(), Page::of_key(stream.may_lag())))
     }
 
     /// Selects a reader's next page. It includes live messages that were just replaced or acknowledged.

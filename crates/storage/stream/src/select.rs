@@ -25,13 +25,14 @@ const PASSED: u64 = 1 << 63;
 impl State {
     /// Selects single messages.
     pub fn select(&self, scope: &Scope, which: &Which) -> Result<Selection, Rejection> {
-        let index = &self.with_id_and_name(scope.stream_id, &scope.stream)?.index;
+        let stream = self.with_id_and_name(scope.stream_id, &scope.stream)?;
+        let (index, page) = (&stream.index, Page::of_key(stream.may_lag()));
         let (filter, tables) = (Filter::new(&scope.topics, scope.filtered)?, &*self.common.tables);
         let (pieces, next) = match which {
             Which::Numbers(numbers) => by_number(index, &filter, numbers, tables),
             Which::Last(through) => last_to_read(index, &filter, index.last_seq.min(*through), tables),
         };
-        Ok(Selection::new(pieces, Page { next: next.unwrap_or(0), at_end: next.is_none(), ..Page::default() }))
+        Ok(Selection::new(pieces, Page { next: next.unwrap_or(0), at_end: next.is_none(), ..page }))
     }
 
     /// One page of a stream's topics.

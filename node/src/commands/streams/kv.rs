@@ -6,7 +6,7 @@ use sinew_client::Client;
 use sinew_client::streams::{Bucket, Entry, Put, Rejection, StreamConfig, StreamError, StreamKind, WatchEvent};
 
 use super::manage;
-use super::session::{fail_unless_leaf, offer_stale, report_stale, with_client};
+use super::session::{ensure_current, offer_stale, report_stale, with_client};
 use crate::cli::{Common, KeyChange, KeyPath, KvCommand};
 use crate::commands::payload::{self, Payload};
 use crate::commands::signals::Signals;
@@ -43,7 +43,7 @@ pub(crate) async fn run(command: KvCommand, common: Common, output: Output) -> R
                 bucket.entries(&keys.key).await.map_err(offer_stale)?
             };
             table(&keys, entries, output)?;
-            ensure_current(client, &keys, stale).await
+            ensure_current(client, &keys.bucket, stale).await
         }
         KvCommand::History { key, stale } => {
             let bucket = Bucket::existing(client, &key.bucket);
@@ -53,7 +53,7 @@ pub(crate) async fn run(command: KvCommand, common: Common, output: Output) -> R
                 bucket.history(&key.key).await.map_err(offer_stale)?
             };
             table(&key, entries, output)?;
-            ensure_current(client, &key, stale).await
+            ensure_current(client, &key.bucket, stale).await
         }
         KvCommand::Create(new) => manage::create(client, StreamConfig::bucket(&new.name), &new.settings, output).await,
         KvCommand::Watch { keys, count } => {
@@ -87,7 +87,7 @@ async fn get(client: &Client, path: &KeyPath, stale: bool, raw: bool, output: Ou
     let bucket = Bucket::existing(client, &path.bucket);
     let entry = explained(if stale { bucket.get_stale(&path.key).await } else { bucket.get(&path.key).await }, path)?;
     let Some(entry) = entry else {
-        ensure_current(client, path, stale).await?;
+        ensure_current(client, &path.bucket, stale).await?;
         return Err(failure(Code::NobodyThere, format!("{}/{} has no value", path.bucket, path.key)));
     };
 
@@ -102,12 +102,7 @@ async fn get(client: &Client, path: &KeyPath, stale: bool, raw: bool, output: Ou
         out.put(b"\n");
     }
     out.write().await?;
-    ensure_current(client, path, stale).await
-}
-
-/// Call it after the read.
-async fn ensure_current(client: &Client, path: &KeyPath, accepts_stale: bool) -> Result<()> {
-    if accepts_stale || client.stale_reads() == 0 { Ok(()) } else { fail_unless_leaf(client, &path.bucket).await }
+    ensure_current(client, &path.bucket, stale).await
 }
 
 async fn watch(client: &Client, keys: &KeyPath, mut left: u64, output: Output) -> Result<()> {

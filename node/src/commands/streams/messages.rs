@@ -3,8 +3,9 @@
 use anyhow::Result;
 use serde_json::json;
 use sinew_client::Client;
-use sinew_client::streams::{Purge, Stream, TopicInfo};
+use sinew_client::streams::{Purge, StoredMessage, Stream, TopicInfo};
 
+use super::session::ensure_current;
 use crate::cli::{Matching, StreamGet, StreamPurge};
 use crate::commands::subscribe::stored::print_json;
 use crate::commands::table::Listing;
@@ -24,15 +25,22 @@ pub(super) async fn get(client: &Client, flags: &StreamGet, output: Output) -> R
         None => stream.last().await?,
     };
     let Some(message) = found else {
+        ensure_current(client, name, flags.stale).await?;
         let number = flags.seq.map_or_else(String::new, |seq| format!(" {seq}"));
         let on = if patterns.is_empty() { String::new() } else { format!(" on {}", patterns.join(" ")) };
         return Err(failure(Code::NobodyThere, format!("{name} has no message{number}{on}")));
     };
+
+    print(&message, flags.raw, output).await?;
+    ensure_current(client, name, flags.stale).await
+}
+
+async fn print(message: &StoredMessage, raw: bool, output: Output) -> Result<()> {
     let mut out = Stdout::new();
-    if flags.raw {
+    if raw {
         out.put(message.payload());
     } else if output.is_json() {
-        return print_json(&message, output).await;
+        return print_json(message, output).await;
     } else {
         let (time, deleted) = (humantime::format_rfc3339_seconds(message.time()), message.is_deletion());
         let what = if deleted { "deletion" } else { "message" };

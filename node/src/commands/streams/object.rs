@@ -8,7 +8,7 @@ use sinew_client::Client;
 use sinew_client::streams::{ObjectInfo, Objects};
 use tokio::fs::File;
 
-use super::session::with_client;
+use super::session::{ensure_current, with_client};
 use crate::cli::{Common, ObjectCommand, ObjectPath};
 use crate::commands::signals::Signals;
 use crate::commands::table::Listing;
@@ -20,9 +20,16 @@ use crate::output_file::OutputFile;
 pub(crate) async fn run(command: ObjectCommand, common: Common, output: Output) -> Result<Code> {
     with_client(&common, "sinew object", async |client| match command {
         ObjectCommand::Put { object, file } => put(client, &object, file.as_deref(), output).await,
-        ObjectCommand::Get { object, file } => get(client, &object, file.as_deref(), output).await,
-        ObjectCommand::Ls { store: Some(store) } => list(client, &store, output).await,
-        ObjectCommand::Ls { store: None } => list_stores(client, output).await,
+        ObjectCommand::Get { object, file, stale } => {
+            let is_found = get(client, &object, file.as_deref(), output).await?;
+            ensure_current(client, &stream_of(&object.store), stale).await?;
+            is_found.then_some(()).ok_or_else(|| missing(&object))
+        }
+        ObjectCommand::Ls { store: Some(store), stale } => {
+            list(client, &store, output).await?;
+            ensure_current(client, &stream_of(&store), stale).await
+        }
+        ObjectCommand::Ls { store: None, .. } => list_stores(client, output).await,
         ObjectCommand::Rm { object } => {
             let ObjectPath { store, name } = &object;
             Objects::existing(client, store).delete(name).await?.then_some(()).ok_or_else(|| missing(&object))?;
@@ -39,8 +46,16 @@ fn missing(ObjectPath { store, name }: &ObjectPath) -> anyhow::Error {
     failure(Code::NobodyThere, format!("there is no object {store}/{name}"))
 }
 
-fn object_json(store: &str, info: &ObjectInfo) -> Value {
-    json!({ "store": store, "name": info.name, "size": info.size, "digest": info.digest })
+fn stream_of(store: &str) -> String {
+    format!("OBJ_{store}")
+}
+
+fn object_json(client: &Client, store: &str, info: &ObjectInfo) -> Value {
+    let mut json = json!({ "store": store, "name": info.name, "size": info.size, "digest": info.digest });
+    if client.stale_reads() > 0 {
+        json["stale"] = true.into();
+    }
+    json
 }
 
 async fn put(
@@ -57,7 +72,7 @@ async fn put(
         None => client.objects(store).await?.put(name, tokio::io::stdin()).await?,
     };
     Ok(output.result(
-        &object_json(store, &info),
+        &object_json(client, store, &info),
         format_args!("{store}/{name}: stored, {}", human::bytes(info.size as f64)),
     )?)
 }
@@ -69,25 +84,27 @@ fn is_stdout(path: &Path) -> bool {
     is_same || path == Path::new("-")
 }
 
-async fn get(client: &Client, object: &ObjectPath, file: Option<&Path>, output: Output) -> Result<()> {
+/// Returns whether the object exists.
+async fn get(client: &Client, object: &ObjectPath, file: Option<&Path>, output: Output) -> Result<bool> {
     let objects = Objects::existing(client, &object.store);
     let Some(path) = file.filter(|path| !is_stdout(path)) else {
-        return objects.get(&object.name, tokio::io::stdout()).await?.map(drop).ok_or_else(|| missing(object));
+        return Ok(objects.get(&object.name, tokio::io::stdout()).await?.is_some());
     };
     let cannot_write = || format!("cannot write {}", path.display());
     let download = async {
         let file = OutputFile::open(path, &object.name).await.with_context(cannot_write)?;
-        let info = objects.get(&object.name, file.writer()?).await?.ok_or_else(|| missing(object))?;
+        let info = objects.get(&object.name, file.writer()?).await?;
         Ok((file, info))
     };
 
     // A signal must not leave the unfinished file behind.
-    let (file, info) = Signals::listen()?.unless(download).await?;
+    let (file, Some(info)) = Signals::listen()?.unless(download).await? else { return Ok(false) };
     file.finish().await.with_context(cannot_write)?;
-    Ok(output.result(
-        &object_json(&object.store, &info),
+    output.result(
+        &object_json(client, &object.store, &info),
         format_args!("{}: {}", path.display(), human::bytes(info.size as f64)),
-    )?)
+    )?;
+    Ok(true)
 }
 
 async fn list(client: &Client, store: &str, output: Output) -> Result<()> {
@@ -96,7 +113,7 @@ async fn list(client: &Client, store: &str, output: Output) -> Result<()> {
     Ok(listing.print(
         output,
         objects,
-        |info| object_json(store, info),
+        |info| object_json(client, store, info),
         |info| [human::clean(&info.name), human::bytes(info.size as f64)],
     )?)
 }

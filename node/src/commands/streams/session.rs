@@ -75,6 +75,11 @@ pub(crate) async fn read(stream: &Stream, start: Start, accepts_stale: bool) -> 
     if accepts_stale { Ok(stream.read(start).await?) } else { stream.read_current(start).await.map_err(offer_stale) }
 }
 
+/// Call it after a command has printed what it has read from `stream`.
+pub(crate) async fn ensure_current(client: &Client, stream: &str, accepts_stale: bool) -> anyhow::Result<()> {
+    if accepts_stale || client.stale_reads() == 0 { Ok(()) } else { fail_unless_leaf(client, stream).await }
+}
+
 /// Ends a command that has read from a copy that lags. A leaf is meant to work offline, so its copies are no failure.
 pub(crate) async fn fail_unless_leaf(client: &Client, stream: &str) -> anyhow::Result<()> {
     if client.copy_info(stream).await?.is_some_and(|info| info.copy.is_some()) {
