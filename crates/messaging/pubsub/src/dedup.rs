@@ -65,11 +65,12 @@ impl Dedup {
     }
 
     /// Returns the parts of a run that are not duplicates, and the first attempts of the others. `via` is the number of
-    /// the forwarding node, or [`Dedup::HERE`].
+    /// the forwarding node, or [`Dedup::HERE`]. If it `repeats_unheard`, an id whose message has reached nobody is new.
     pub(crate) fn without_duplicates(
         &mut self,
         whole: &Slice,
         via: u64,
+        repeats_unheard: bool,
         now: Instant,
     ) -> (Vec<Slice>, Vec<FirstAttempt>) {
         let achievement = whole.run().ack.as_ref().map(|ack| ack.achievement());
@@ -77,7 +78,8 @@ impl Dedup {
         let mut duplicates = Vec::new();
         for (single, entry) in whole.singles() {
             if !entry.id.is_empty()
-                && let Some(first) = self.insert(single.first_topic(), entry.id, (via, achievement.as_ref()), now)
+                && let Some(first) =
+                    self.insert(single.first_topic(), entry.id, (via, achievement.as_ref()), repeats_unheard, now)
             {
                 duplicates.push(first);
                 continue;
@@ -96,14 +98,24 @@ impl Dedup {
         topic: &str,
         id: &[u8],
         (via, achievement): (u64, Option<&Achievement>),
+        repeats_unheard: bool,
         now: Instant,
     ) -> Option<FirstAttempt> {
         self.forget_expired(now);
         // Topics contain no zero byte, so the key is unambiguous.
         let key = [topic.as_bytes(), &[0], id].concat();
         let hash = self.hasher.hash_one(&key);
-        let mut similar = self.seen.iter_hash(hash).map(|number| &self.order[(number - self.forgotten) as usize]);
-        if let Some(before) = similar.find(|seen| seen.hash == hash && *seen.key == *key) {
+        let mut similar = self.seen.iter_hash(hash).map(|number| (number - self.forgotten) as usize);
+        if let Some(index) = similar.find(|&index| self.order[index].hash == hash && *self.order[index].key == *key) {
+            let before = &mut self.order[index];
+            if repeats_unheard
+                && before.via == Self::HERE
+                && before.achievement.as_ref().is_some_and(Achievement::is_unheard)
+            {
+                (before.via, before.achievement) = (via, achievement.cloned());
+                return None;
+            }
+
             let first =
                 FirstAttempt { was_forwarded: before.via != Self::HERE, achievement: before.achievement.clone() };
             return (via == Self::HERE || via != before.via).then_some(first);
@@ -139,7 +151,7 @@ mod tests {
 
     impl Dedup {
         fn is_new(&mut self, topic: &str, id: &[u8], via: u64, now: Instant) -> bool {
-            self.insert(topic, id, (via, None), now).is_none()
+            self.insert(topic, id, (via, None), false, now).is_none()
         }
     }
 

@@ -83,6 +83,11 @@ impl Achievement {
         Arc::ptr_eq(&self.0, &other.0)
     }
 
+    /// Whether it is certain that the run has reached nobody.
+    pub(crate) fn is_unheard(&self) -> bool {
+        self.0.load(Relaxed) == Self::UNHEARD
+    }
+
     /// Whether it is all that a later attempt asks for.
     pub(crate) fn satisfies(&self, wants: Wants, needs_subscriber: bool) -> bool {
         match self.0.load(Relaxed) {

@@ -41,8 +41,10 @@ impl Publisher {
         if required && route.matched() == 0 {
             return (route, Vec::new(), Vec::new());
         }
+        // A value that is retained or stored has had its effect without any subscriber.
+        let repeats_unheard = !retain && route.stored.is_none() && route.matched() > 0;
         let (slices, duplicates) = match any_id {
-            true => self.hub.dedup.lock().without_duplicates(&slice, via, now),
+            true => self.hub.dedup.lock().without_duplicates(&slice, via, repeats_unheard, now),
             false => (vec![slice.clone()], Vec::new()),
         };
         match (&self.sender, slices.last()) {

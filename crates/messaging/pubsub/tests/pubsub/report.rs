@@ -111,3 +111,17 @@ async fn what_is_refused_for_want_of_subscribers_leaves_no_trace() {
     assert_eq!(subscriber.payloads(1), ["in time"]);
     assert_eq!(service.hub.retained_values(), 1);
 }
+
+#[tokio::test]
+async fn a_message_that_has_reached_nobody_does_not_use_up_its_id() {
+    let service = Service::start(PubSubConfig::default());
+    let (mut publisher, subscriber) = (service.client(1), service.client(2));
+    let mut publish = |payload| publisher.publish_with("a", &[payload], Options { ids: vec!["7"], ..report() });
+
+    publish("too early");
+    subscriber.subscribe(1, "a");
+    publish("in time");
+    publish("again");
+    assert_eq!(results(&publisher), [(0, 0, 0, 0, 0), (1, 1, 0, 0, 0), (0, 0, 0, 0, 1)]);
+    assert_eq!(subscriber.payloads(1), ["in time"]);
+}
