@@ -4,6 +4,7 @@ import json
 import time
 from typing import Any
 
+from difference.jetstream_client import Client
 from nats_support import curl
 from nodes import Node, Nodes, sinew, wait_until
 
@@ -64,3 +65,12 @@ def test_a_period_of_which_a_limit_has_dropped_a_part_is_partial(nodes: Nodes) -
     for start, is_partial in ("1h", True), (last, False), ("first", False):
         assert (b"lagged" in curl(node, f"/sub/s.a?follow=false&from={start}").body) == is_partial
         assert ("lagged" in curl(node, f"/streams/s/messages?from={start}").json()) == is_partial
+
+
+def test_a_message_that_waits_for_a_subscription_is_counted(nodes: Nodes) -> None:
+    near, _ = nodes.mesh(2, listen=("nats",))
+    with Client(near.port("nats")) as client:
+        answers = client.subscribe("answers")
+        client.publish("answers", b"x")
+        client.wait_for(answers, 1)
+    assert near.metric('sinew_mesh_total{count="held_for_subscriptions"}') >= 1

@@ -129,6 +129,7 @@ impl<T> Settling<T> {
 
         round.all.get_or_insert_with(|| ask_all(&round.mesh));
         round.held.push_back((item, now + limit));
+        round.mesh.counters().held_for_subscriptions.inc();
     }
 
     /// Whether any item waits. If so, call [`Self::next`].
@@ -164,6 +165,7 @@ impl<T> Settling<T> {
         round.release(&recipients, &mut released.items);
         if released.items.is_empty() {
             if !round.is_known_to_recipients().await {
+                round.mesh.counters().holds_timed_out.inc();
                 let asked_for = self.unsettled.iter().filter(|(_, first_round)| **first_round <= number);
                 released.gaps.extend(asked_for.map(|(subscription, _)| *subscription));
             }

@@ -43,6 +43,10 @@ counters! {
     requests_refused,
     /// Patterns and services that a limit kept from being published in full.
     unpublished,
+    /// Operations of clients that have waited until other nodes knew a new subscription.
+    held_for_subscriptions,
+    /// Such waits that have ended with a gap notice.
+    holds_timed_out,
     /// Patterns of other nodes that were refused at the limit per node.
     interest_refused,
     /// Links refused, because their node is no member.
