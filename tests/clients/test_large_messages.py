@@ -32,7 +32,7 @@ async def test_16_mib_from_mqtt_reach_every_protocol_on_another_node_in_order(me
     assert [subscriber.next().payload for _ in payloads] == payloads
     assert [(await subscription.next_msg(PATIENCE)).data for _ in payloads] == payloads
     # The node may still be fetching the value.
-    assert payloads[1] in mesh[2].sinew("sub", name, "--last", "--count=1", "--stale").stdout
+    assert payloads[1] in mesh[2].sinew("sub", name, "--last", "--count=1", "--timeout=25s").stdout
 
 
 def test_a_large_value_survives_a_restart_and_reaches_a_new_node(nodes, mqtt):
@@ -66,7 +66,7 @@ async def test_the_limit_can_be_64_mib_for_nats_and_the_sdk(nodes, connect, tmp_
     (tmp_path / "payload").write_bytes(payload)
     first.sinew("pub", "from.sdk", "--file", tmp_path / "payload", "--retain", "--timeout", "25s")
     assert (await subscription.next_msg(PATIENCE)).data == payload
-    assert payload in second.sinew("sub", "from.sdk", "--last", "--count=1", "--stale").stdout
+    assert payload in second.sinew("sub", "from.sdk", "--last", "--count=1", "--timeout=25s").stdout
     await client.publish("from.sdk", payload)
     assert (await subscription.next_msg(PATIENCE)).data == payload
 

@@ -8,7 +8,7 @@ use std::pin::pin;
 
 use futures::future::{OptionFuture, join, join_all};
 use futures::{Stream, stream};
-use sinew_client::{Client, SubscribeError, Subscription};
+use sinew_client::{Client, SubscribeError, Subscription, View};
 use tokio::time::{sleep, timeout};
 
 use self::print::{Item, Printer};
@@ -64,7 +64,7 @@ async fn listen(
     }
     let mut printer = Printer::new(subscribe, output);
     let beginning = async {
-        let is_stale = subscribe.last && are_values_stale(client, &subscribe.patterns, common).await?;
+        let is_stale = subscribe.last && are_values_stale(client, subscribe, common).await?;
         anyhow::Ok((begin_all(client, subscribe, common, output).await?, is_stale))
     };
     let (subscriptions, is_stale) = tokio::select! {
@@ -112,17 +112,34 @@ async fn listen(
 }
 
 /// Asks what a view of the retained values would say. The views have single topics, so that they load next to nothing.
-async fn are_values_stale(client: &Client, patterns: &[String], common: &Common) -> anyhow::Result<bool> {
+async fn are_values_stale(client: &Client, subscribe: &Subscribe, common: &Common) -> anyhow::Result<bool> {
     let topic_in = |pattern: &String| {
         let tokens = pattern.split('.').map(|token| if matches!(token, "*" | ">") { "_" } else { token });
         tokens.collect::<Vec<_>>().join(".")
     };
-    let topics: Vec<_> = patterns.iter().map(topic_in).collect();
+    let topics: Vec<_> = subscribe.patterns.iter().map(topic_in).collect();
 
     // The subscription reports what is wrong with a pattern.
     let views = join_all(topics.into_iter().map(|topic| client.retained(topic)).collect::<Vec<_>>());
-    let asking = async { Ok::<_, SubscribeError>(views.await.iter().flatten().any(|view| !view.is_complete())) };
-    within(common.timeout(), "subscribe", asking).await
+    let timed_out = sleep(common.timeout());
+    let views = within(common.timeout(), "subscribe", async { Ok::<_, SubscribeError>(views.await) }).await?;
+    let is_stale = || views.iter().flatten().any(|view| !view.is_complete());
+
+    // A command without an end prints a late value when it comes.
+    let needs_values = !subscribe.replay.stale && (subscribe.count.is_some() || subscribe.duration.is_some());
+    if needs_values && is_stale() {
+        tokio::select! {
+            _ = join_all(views.iter().flatten().map(View::wait_complete).collect::<Vec<_>>()) => {}
+            () = timed_out => {}
+            true = is_alone(client, common) => {}
+        }
+    }
+    Ok(is_stale())
+}
+
+/// Whether no other node is up, so that no value can be on its way.
+async fn is_alone(client: &Client, common: &Common) -> bool {
+    client.settle(common.timeout()).await.is_ok_and(|settled| settled.nodes == 0)
 }
 
 async fn replay(
