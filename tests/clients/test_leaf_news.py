@@ -200,3 +200,12 @@ def test_a_retained_message_reaches_a_new_subscription_once(nodes: Nodes) -> Non
     operator.publish("set/torque", "3", retain=True)
     wait_until(lambda: leaf.metric("sinew_retained_persistent_values") == 2, "both values have crossed")
     assert [message.payload for message in machine.received()] == [b"12"]
+
+
+def test_a_retained_value_that_is_too_large_to_cross_is_a_problem_at_both_ends(nodes: Nodes) -> None:
+    hub = nodes.node()
+    leaf = leaf_of(nodes, hub, "--receive=set.>")
+    Client(hub).publish("set/map", b"x" * (3 << 20), retain=True)
+
+    wait_until(lambda: "set.map is too large" in (leaf.api("uplinks")[0]["problem"] or ""), "the leaf shows it")
+    assert "set.map is too large" in hub.api("uplinks")[0]["problem"]

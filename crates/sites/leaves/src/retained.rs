@@ -112,6 +112,8 @@ pub(crate) struct RetainedSync {
     absent: Vec<String>,
     /// The hashes of the topics whose values the other end has from this realm, and this one has lost.
     lost: HashSet<u64>,
+    /// The topic of the last value that was too large to cross, until that is reported.
+    too_large: Option<String>,
 }
 
 impl RetainedSync {
@@ -126,6 +128,7 @@ impl RetainedSync {
             seen: Some(HashSet::new()),
             absent: Vec::new(),
             lost: HashSet::new(),
+            too_large: None,
         };
         this.send_digest(terms, pipe);
         this
@@ -176,7 +179,9 @@ impl RetainedSync {
             }
             if let Some((records, buckets)) = &mut self.comparing {
                 match records.next().filter(|_| *buckets != 0) {
-                    Some(record) if is_compared(&decoded(&record), *buckets, terms) => send(&record, true, terms, pipe),
+                    Some(record) if is_compared(&decoded(&record), *buckets, terms) => {
+                        send(&record, true, terms, pipe, &mut self.too_large)
+                    }
                     Some(_) => {}
                     None => {
                         pipe.send(Lane::Topics, encode(&Message::RetainedEnd(*buckets), &[]));
@@ -191,9 +196,19 @@ impl RetainedSync {
             let (due, topic) = self.changed.pop_first()?;
             self.is_changed.remove(&topic);
             let is_news = outflow.may_miss(topic.as_str(), due);
-            self.pubsub.retained_on(&topic.into()).for_each(|record| send(&record, is_news, terms, pipe));
+            self.pubsub
+                .retained_on(&topic.into())
+                .for_each(|record| send(&record, is_news, terms, pipe, &mut self.too_large));
         }
         Some(now)
+    }
+
+    /// What has gone wrong in [`Self::flush`] since the last call.
+    pub(crate) fn take_problem(&mut self) -> Option<String> {
+        let topic = self.too_large.take()?;
+        Some(format!(
+            "the retained value of {topic} is too large to cross, so the other realm has an older one or none"
+        ))
     }
 
     pub(crate) fn receive(
@@ -277,10 +292,10 @@ impl RetainedSync {
     }
 }
 
-fn send(record: &Bytes, is_news: bool, terms: &Terms, pipe: &mut Pipe) {
+fn send(record: &Bytes, is_news: bool, terms: &Terms, pipe: &mut Pipe, too_large: &mut Option<String>) {
     let Record { topic, publisher, instance, .. } = decoded(record);
     if record.len() >= MAX_MESSAGE - 16 {
-        tracing::warn!(topic, "a retained value is too large to cross an uplink");
+        *too_large = Some(topic.to_owned());
     } else if is_news || !came_by(terms.key, (publisher, instance)) {
         pipe.send(Lane::Topics, encode(&Message::Retained { is_news }, record));
     }

@@ -313,6 +313,9 @@ impl Session {
                 retained_due = self.retained.flush(&mut self.pipe, &self.outflow, terms, now);
             }
             has_more = self.outflow.flush(&mut self.pipe, terms, is_up, now);
+            if let Some(problem) = self.retained.take_problem() {
+                self.complain(problem);
+            }
             self.check_finish();
             let counters = &self.board.context.counters;
             link_due = self
