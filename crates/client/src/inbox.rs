@@ -77,6 +77,8 @@ pub(crate) enum Membership {
     Leaving,
     /// The other members.
     HandedOver,
+    /// Like `Leaving`, in [`Subscription::stop`](crate::Subscription::stop). It concerns only the runs in transit.
+    Stopping,
 }
 
 /// The queue of runs between the session and one subscription.

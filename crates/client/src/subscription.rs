@@ -120,7 +120,8 @@ impl Subscription {
     ///
     /// It first fetches the messages still queued at the node, up to about 8 MiB and within
     /// [`Builder::close_timeout`](crate::Builder::close_timeout). The node drops and counts any rest. A queue group
-    /// member fetches nothing: the node hands its queue to the other members, or drops it if there are none.
+    /// member fetches nothing: the node hands its queue to the other members, or drops it if there are none. The stream
+    /// then ends with [`Event::Lagged`].
     ///
     /// All received messages count as delivered from now on, so read the stream to its end. Cancel safe: no message is
     /// lost, but the subscription may still be active.
@@ -134,12 +135,12 @@ impl Subscription {
             let until = deadline_in(shared.config.close_timeout);
             let _timed_out = shared.clock.timeout_at(until, self.fetch_backlog()).await;
             self.confirm_received();
-            shared.unsubscribe(&self.inbox);
-            // Runs in transit are still accepted until this is dropped, except for a member of a queue group: the node
-            // gives those to the other members.
+            // Runs in transit are still accepted until this is dropped. A member of a queue group keeps them only if
+            // the node has no other member to give them to.
             let _stopping = Stopping(self);
-            if self.inbox.is_member() {
-                shared.count_if_resuming(self.inbox.abandon(SubscribeError::Stopped));
+            match self.inbox.is_member() {
+                true => shared.stop_member(&self.inbox),
+                false => shared.unsubscribe(&self.inbox),
             }
             let _timed_out = shared.clock.timeout_at(until, shared.round_trip()).await;
         }
@@ -210,7 +211,7 @@ impl Subscription {
                 *membership = Membership::Reading { link, offset };
                 polled
             }
-            Membership::Leaving => {
+            Membership::Leaving | Membership::Stopping => {
                 ready!(inbox.poll_ended(cx));
                 poll(self, cx)
             }
@@ -365,7 +366,11 @@ struct Stopping<'a>(&'a Subscription);
 
 impl Drop for Stopping<'_> {
     fn drop(&mut self) {
-        self.0.shared().count_if_resuming(self.0.inbox.end(SubscribeError::Stopped));
+        let (shared, inbox) = (self.0.shared(), &self.0.inbox);
+        shared.unsubscribe(inbox);
+
+        // Without the node's answer, another member may have got the runs in transit.
+        shared.count_if_resuming(inbox.finish_stopping(true).unwrap_or_else(|| inbox.end(SubscribeError::Stopped)));
     }
 }
 

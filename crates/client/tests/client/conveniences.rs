@@ -84,6 +84,22 @@ async fn a_member_that_stops_under_load_neither_loses_nor_repeats_a_message() ->
 }
 
 #[tokio::test]
+async fn the_last_member_that_stops_gets_each_message_or_is_told_of_it() -> Result<(), Error> {
+    let (_node, client) = start("stop-last-member").await;
+    let mut last = client.subscription("jobs").queue_group("workers").window(32 << 10).subscribe().await?;
+    publish_numbers(&client, 0..5_000).await?;
+    client.flush().await?;
+    last.stop().await?;
+
+    let (mut read, mut missed) = (0, 0);
+    while let Some(event) = last.next().await {
+        if let Event::Lagged(count) = event { missed += count } else { read += 1 }
+    }
+    assert!(read > 0 && read + missed == 5_000, "read {read}, missed {missed}");
+    Ok(())
+}
+
+#[tokio::test]
 async fn stopping_confirms_the_acked_messages_that_it_keeps() -> Result<(), Error> {
     let (_node, client) = start("stop-acked").await;
     let mut jobs = client.subscribe("jobs").await?.messages();

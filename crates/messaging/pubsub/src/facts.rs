@@ -3,7 +3,7 @@
 //! Only this module knows their names. No client can use such a name, so a node that does not know a fact forwards
 //! nothing for it.
 
-use sinew_topic::Pattern;
+use sinew_topic::{MAX_NAME_BYTES, MAX_TOKENS, Pattern};
 
 use crate::subscription::spec::Owner;
 
@@ -33,6 +33,11 @@ impl Fact {
             Self::Claim(owner) => format!("$inbox.{:x}.{}", owner.0, pattern.as_str().split_once('.')?.1),
         };
         Pattern::parse(&name).ok()
+    }
+
+    /// Whether the claim of an inbox has a name, whoever owns it. The owner is a further token of up to 16 digits.
+    pub(crate) fn can_claim(inbox: &Pattern) -> bool {
+        inbox.as_str().len() + 17 <= MAX_NAME_BYTES && inbox.as_str().split('.').count() < MAX_TOKENS
     }
 
     /// The fact that has this name, and its pattern.

@@ -29,6 +29,16 @@ use crate::subscription::spec::{Kind, Owner};
 /// to this long, and most are never announced.
 const CLAIM_DELAY: Duration = Duration::from_millis(50);
 
+/// The most queue groups that the announcement of a pattern can name.
+pub const MAX_ANNOUNCED_GROUPS: usize = 1_024;
+
+/// Why other nodes could not learn of a new subscription.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum NoRoom {
+    Groups,
+    Patterns,
+}
+
 /// The node's *interest*: its subscriptions summed up by pattern. Tracks which changes are not announced yet.
 ///
 /// It has a single consumer. A pattern that is added and removed between two takes is never announced.
@@ -48,6 +58,8 @@ struct State {
     /// Changed claims that are not in `dirty` yet, and when they move there.
     delayed: HashSet<Pattern>,
     due: Option<Instant>,
+    /// The patterns for which the node's record has had no room. They are taken again whenever another one has ended.
+    unannounced: HashSet<Pattern>,
     watched: Marks,
     latest: Marks,
     roaming: Marks,
@@ -166,9 +178,10 @@ impl InterestFeed {
     /// Reverted changes are skipped, so a short or empty result does not mean that the feed is empty.
     pub fn take(&self, max: usize) -> Vec<(Pattern, Option<NodeInterest>)> {
         let mut state = self.state.lock();
-        let State { patterns, dirty, watched, latest, roaming, .. } = &mut *state;
+        let State { patterns, dirty, unannounced, watched, latest, roaming, .. } = &mut *state;
         let taken: Vec<Pattern> = dirty.iter().take(max).cloned().collect();
         let mut announced = Vec::with_capacity(taken.len());
+        let mut has_made_room = false;
         for pattern in taken {
             dirty.remove(&pattern);
             let Some(entry) = patterns.get_mut(&pattern) else { continue };
@@ -193,7 +206,7 @@ impl InterestFeed {
             if let Some(value) = roamers.take_if(|_| has_departed) {
                 roaming.set(Fact::Roamers, &pattern, value, &mut announced);
             }
-            if now != entry.announced {
+            if now != entry.announced || unannounced.contains(&pattern) {
                 entry.announced.clone_from(&now);
                 announced.push((pattern.clone(), now));
             }
@@ -206,7 +219,11 @@ impl InterestFeed {
 
             if has_ended {
                 patterns.remove(&pattern);
+                has_made_room |= !unannounced.remove(&pattern);
             }
+        }
+        if has_made_room {
+            dirty.extend(unannounced.iter().cloned());
         }
         if dirty.is_empty() && dirty.capacity() > 1024 {
             dirty.shrink_to_fit();
@@ -219,6 +236,27 @@ impl InterestFeed {
             }
         }
         announced
+    }
+
+    /// Records whether a pattern that was taken has found room. Returns whether its subscribers may miss messages, or
+    /// may have missed some until now.
+    pub(crate) fn note_announced(&self, pattern: &Pattern, has_room: bool) -> bool {
+        let State { patterns, unannounced, .. } = &mut *self.state.lock();
+        if has_room {
+            return unannounced.remove(pattern);
+        }
+        patterns.contains_key(pattern) && unannounced.insert(pattern.clone())
+    }
+
+    /// Checks that a new subscription can be announced, as far as that is known beforehand.
+    pub(crate) fn check_room(&self, pattern: &Pattern, group: Option<&str>) -> Result<(), NoRoom> {
+        let state = self.state.lock();
+        let Some(entry) = state.patterns.get(pattern).filter(|_| !state.unannounced.contains(pattern)) else {
+            return if state.unannounced.is_empty() { Ok(()) } else { Err(NoRoom::Patterns) };
+        };
+
+        let is_new_group = group.is_some_and(|group| !entry.groups.contains_key(group));
+        if is_new_group && entry.groups.len() >= MAX_ANNOUNCED_GROUPS { Err(NoRoom::Groups) } else { Ok(()) }
     }
 
     /// Records the version number under which the last changes were announced.
@@ -282,9 +320,8 @@ impl InterestFeed {
 
     /// Counts a subscription to an inbox.
     pub(crate) fn add_claim(&self, pattern: &Pattern, owner: Owner) {
-        match Fact::Claim(owner).name(pattern) {
-            Some(claim) => self.update(&claim, claim.is_literal(), |entry| entry.direct += 1),
-            None => tracing::warn!(%pattern, "the name of an inbox is too long to be announced to other nodes"),
+        if let Some(claim) = Fact::Claim(owner).name(pattern) {
+            self.update(&claim, claim.is_literal(), |entry| entry.direct += 1);
         }
     }
 

@@ -91,7 +91,7 @@ pub use far::{Arrival, FAR_SIDES_SETTLE, FarSide, Listening};
 pub use fence::{Fence, Post};
 pub use from_node::Inbound;
 pub use hub::{PubSub, TopicInfo};
-pub use interest::InterestFeed;
+pub use interest::{InterestFeed, MAX_ANNOUNCED_GROUPS};
 pub use node::Remote;
 pub use node::closing::Undelivered;
 pub use node::congestion::Congestion;

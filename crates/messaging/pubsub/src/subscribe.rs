@@ -6,13 +6,16 @@ use std::time::Instant;
 
 use sinew_access::Denied;
 use sinew_core::Interval;
+use sinew_topic::Pattern;
 use sinew_wire::{Limit, Refusal};
 
 use crate::client::ClientState;
 use crate::config::PubSubConfig;
+use crate::facts::Fact;
 use crate::failover::member_key;
 use crate::hub::PubSub;
 use crate::inbox::Place;
+use crate::interest::NoRoom;
 use crate::run::Slice;
 use crate::subscription::closing::CloseCause;
 use crate::subscription::spec::{Kind, Owner, SubscriptionSpec};
@@ -70,6 +73,9 @@ fn check(spec: &SubscriptionSpec, client: &ClientState) -> Result<(), SubscribeE
             "$demand. needs one application topic, without wildcards or a queue group",
         ));
     }
+    if matches!(spec.kind(client.queue.is_some()), Kind::Inbox(_)) && !Fact::can_claim(&spec.pattern) {
+        return Err(SubscribeError::Invalid("an inbox can have at most 495 bytes and 31 tokens"));
+    }
     Ok(access::check(spec, client)?)
 }
 
@@ -123,6 +129,18 @@ impl PubSub {
         };
         if spec.buffer > max_queue_messages {
             return refuse(Limit::QueueMessages, max_queue_messages);
+        }
+        // The store needs its captures here too, and a reply finds its inbox without an announcement.
+        if spec.kind(client.queue.is_some()) == Kind::Topics && client.capture.get().is_none() {
+            match hub.interest.check_room(&spec.pattern, spec.group.as_deref()) {
+                Ok(()) => {}
+                Err(NoRoom::Patterns) => {
+                    return refuse(Limit::Subscriptions, hub.subscriptions.load(Ordering::Relaxed));
+                }
+                Err(NoRoom::Groups) => {
+                    return Err(SubscribeError::Invalid("a pattern can have at most 1,024 queue groups on one node"));
+                }
+            }
         }
         let admit = |n| (n < max_subscriptions).then_some(n + 1);
         if hub.subscriptions.fetch_update(Ordering::Relaxed, Ordering::Relaxed, admit).is_err() {
@@ -186,6 +204,19 @@ impl PubSub {
         subscription
     }
 
+    /// Records whether the node's record has had room for a change from [`InterestFeed::take`](crate::InterestFeed::take).
+    ///
+    /// If not, the subscribers get a gap notice, and another one when there is room. New patterns are refused meanwhile.
+    pub fn note_announced(&self, name: &Pattern, has_room: bool) {
+        if !self.0.interest.note_announced(name, has_room) {
+            return;
+        }
+
+        let pattern = Fact::read(name).map_or_else(|| name.clone(), |(_, pattern)| pattern);
+        let listeners = self.0.shards_of(&pattern).first().map(|shard| shard.listeners(&pattern));
+        listeners.iter().flatten().for_each(Subscription::missed_some);
+    }
+
     /// Changes the interval of a subscription. Must not overlap with other calls for the same subscription.
     pub fn set_every(&self, subscription: &Arc<Subscription>, every: Interval) -> Result<(), SubscribeError> {
         if !subscription.spec.allows(every) {
@@ -219,15 +250,16 @@ impl PubSub {
         self.retire(subscription, CloseCause::Unsubscribed);
     }
 
-    /// Like [`PubSub::unsubscribe`]. Returns `true` if a group member leaves messages behind, and all of them are
-    /// dropped because the group has no other member.
-    pub fn leave_group(&self, subscription: &Arc<Subscription>) -> bool {
+    /// Like [`PubSub::unsubscribe`]. If a group member leaves messages behind, and all of them are dropped because the
+    /// group has no other member, it returns how many of them were never sent.
+    pub fn leave_group(&self, subscription: &Arc<Subscription>) -> Option<u64> {
+        let unsent = subscription.stop_sending();
         let untaken = self.uninstall(subscription, CloseCause::Unsubscribed);
         let is_last = |name: &Arc<str>| !untaken.iter().any(|slice| self.0.has_member(name, slice));
         let are_stranded = !untaken.is_empty() && subscription.group().is_some_and(is_last);
 
         self.pass_on(subscription, untaken);
-        are_stranded
+        are_stranded.then_some(unsent)
     }
 
     /// Ends a subscription because its connection has ended. Unlike [`PubSub::unsubscribe`], it leaves sent messages to

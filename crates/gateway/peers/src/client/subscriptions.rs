@@ -130,9 +130,12 @@ impl Subscriptions {
                     // The application may still take what has arrived, so that must not go to another group member.
                     Some(_) => self.context.pubsub.end(&subscription),
                     None => {
-                        // A closing client then keeps the messages that it has, because nobody else will get them.
-                        let are_stranded = self.context.pubsub.leave_group(&subscription);
-                        refusal = are_stranded.then_some(Refusal::Closed);
+                        // The last member keeps the messages that it has, and is told of the others.
+                        let unsent = self.context.pubsub.leave_group(&subscription);
+                        if let Some(missed @ 1..) = unsent {
+                            self.outgoing.control(&Control::Lagged { subscription: number, missed });
+                        }
+                        refusal = unsent.map(|_| Refusal::Closed);
                     }
                 }
             }

@@ -123,8 +123,8 @@ async fn a_queue_group_of_the_realm_takes_each_message_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn more_queue_groups_than_are_told_keep_nobody_else_from_being_heard_of() {
-    const GROUPS: u32 = 1_025;
+async fn the_most_queue_groups_of_a_pattern_keep_nobody_else_from_being_heard_of() {
+    const GROUPS: u32 = 1_024;
     let [here, there] = nodes(|_| {}).await;
     let mut crowd = there.client(1);
     for number in 1..=GROUPS {
@@ -136,7 +136,7 @@ async fn more_queue_groups_than_are_told_keep_nobody_else_from_being_heard_of() 
     here.client(1).publish("a", &["x"]).await;
     assert_eq!(subscriber.payload(1).await, "x");
     assert_eq!(crowd.payload(1).await, "x");
-    assert!(there.counter("unpublished") > 0);
+    assert_eq!(crowd.payload(GROUPS).await, "x");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -52,6 +52,13 @@ impl Subscription {
         left
     }
 
+    /// Call it only before [`Self::close`]. Returns the number of queued messages.
+    pub(crate) fn stop_sending(&self) -> u64 {
+        let mut state = self.state.lock();
+        state.silent = true;
+        state.queue.messages() as u64
+    }
+
     /// Decides for each sent but untaken share whether it fails over (`left`), is dropped, or stays with the client.
     fn take_back(&self, state: &mut State, untaken: &mut Untaken, cause: CloseCause, left: &mut Vec<Slice>) {
         let unsubscribed = cause == CloseCause::Unsubscribed;

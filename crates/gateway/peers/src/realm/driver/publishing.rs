@@ -3,10 +3,12 @@
 use std::time::Instant;
 
 use sinew_membership::{Interest, Key, MAX_GROUPS, ServiceSummary, Tag, Value};
-use sinew_pubsub::NodeInterest;
+use sinew_pubsub::{MAX_ANNOUNCED_GROUPS, NodeInterest};
 use tracing::{info, warn};
 
 use super::Driver;
+
+const _: () = assert!(MAX_ANNOUNCED_GROUPS == MAX_GROUPS);
 
 impl Driver {
     pub(super) fn set_addresses(&mut self) {
@@ -43,17 +45,17 @@ impl Driver {
 
     pub(super) fn take_interest(&mut self, max: usize) {
         for (pattern, mut interest) in self.pubsub.interest().take(max) {
+            // Pub/sub refuses further groups, but two of them may have raced for the last place.
             if let Some(NodeInterest { groups, .. }) = &mut interest
                 && groups.len() > MAX_GROUPS
             {
-                self.context.counters.unpublished.inc();
-                warn!(
-                    pattern = pattern.as_str(),
-                    "only {MAX_GROUPS} queue groups of this pattern are published to other nodes"
-                );
                 groups.truncate(MAX_GROUPS);
+                self.context.counters.unpublished.inc();
+                self.pubsub.report_gap(|other| *other == pattern);
             }
-            self.publish(Key::Interest(pattern.as_str().to_owned()), interest.map(published));
+
+            let has_room = self.publish(Key::Interest(pattern.as_str().to_owned()), interest.map(published));
+            self.pubsub.note_announced(&pattern, has_room);
         }
     }
 
@@ -64,14 +66,17 @@ impl Driver {
         }
     }
 
-    fn publish(&mut self, key: Key, value: Option<Value>) {
-        match self.membership.set(key, value, Instant::now()) {
+    /// Returns whether the record has had room.
+    fn publish(&mut self, key: Key, value: Option<Value>) -> bool {
+        let result = self.membership.set(key, value, Instant::now());
+        match result {
             Ok(version) => self.pubsub.interest().published(version),
             Err(error) => {
                 self.context.counters.unpublished.inc();
                 warn!(%error, "a subscription or service could not be published to other nodes");
             }
         }
+        result.is_ok()
     }
 }
 

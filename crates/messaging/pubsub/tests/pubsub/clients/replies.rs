@@ -97,3 +97,44 @@ async fn an_inbox_for_one_request_is_announced_only_if_it_lasts() {
     let announced: Vec<_> = interest.take(10).iter().map(|(pattern, _)| pattern.to_string()).collect();
     assert_eq!(announced, ["$inbox.0.lasting"]);
 }
+
+#[tokio::test]
+async fn a_subscription_that_other_nodes_could_not_learn_of_is_refused() {
+    let service = service();
+    let (_queue, client) = session(&service, 100);
+    let subscribe = |pattern: &str, group: Option<usize>| {
+        try_subscribe(&service, &client, pattern, |spec| spec.group = group.map(|group| group.to_string().into()))
+    };
+
+    for (more, longest) in [("x", "x".repeat(488)), (".x", ["x"; 30].join("."))] {
+        assert!(subscribe(&format!("_INBOX.{longest}"), None).is_ok());
+        assert!(matches!(subscribe(&format!("_INBOX.{longest}{more}"), None), Err(SubscribeError::Invalid(_))));
+    }
+
+    assert!((0..1_024).chain([0]).all(|group| subscribe("a", Some(group)).is_ok()));
+    assert!(matches!(subscribe("a", Some(1_024)), Err(SubscribeError::Invalid(_))));
+}
+
+#[tokio::test]
+async fn a_pattern_without_room_in_the_record_gets_gap_notices_and_is_announced_later() {
+    let service = service();
+    let client = service.client_with(1, sinew_wire::Features::UNCOUNTED_GAPS);
+    let announce = |has_room| {
+        let taken = service.hub.interest().take(10);
+        taken.iter().for_each(|(pattern, _)| service.hub.note_announced(pattern, has_room));
+        taken.iter().map(|(pattern, _)| pattern.to_string()).collect::<Vec<_>>()
+    };
+    let gap = || Seen::Control(Control::Lagged { subscription: 2, missed: 0 });
+
+    let first = client.subscribe(1, "first");
+    announce(true);
+    client.subscribe(2, "second");
+    announce(false);
+    assert_eq!(client.read(), [gap()]);
+    assert!(matches!(try_subscribe(&service, &client, "third", |_| {}), Err(SubscribeError::Limit { .. })));
+
+    service.hub.unsubscribe(&first);
+    assert_eq!([announce(true), announce(true)], [["first"], ["second"]]);
+    assert_eq!(client.read(), [gap()]);
+    client.subscribe(3, "third");
+}
