@@ -1,3 +1,4 @@
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -76,6 +77,11 @@ impl Liveness {
             Some(probe) => probe.heard(),
             None => {}
         }
+    }
+
+    /// The peer's UDP port, unless it was reported as closed while the peer was alive.
+    pub fn trusted_port(&self) -> Option<SocketAddr> {
+        self.probe.as_ref()?.trusted()
     }
 
     /// Waits until a probe finds the port closed. Cancel safe.

@@ -103,7 +103,7 @@ pub use reader::{Fill, LinkReader};
 pub use server_tls::{ServerTls, listen_tcp};
 pub use shared_port::SharedPort;
 pub use signs::Signs;
-pub use socket::{granted_udp_buffer, resolve};
+pub use socket::{granted_udp_buffer, is_port_closed, resolve};
 #[cfg(unix)]
 pub use unix_auth::namespaces;
 pub use web::dial::{Plane, REFUSAL_HEADER, connect_to_web, open_websocket};

@@ -59,6 +59,11 @@ impl Probe {
         }));
     }
 
+    /// The address for which [`Probe::learn`] has found that ICMP answers can be trusted.
+    pub fn trusted(&self) -> Option<SocketAddr> {
+        self.state.trusted.get().copied()
+    }
+
     /// Probes a silent peer until its port is reported closed or [`Probe::heard`] is called. Does nothing if a probe is
     /// running or ICMP is not trusted. Must be called in a tokio runtime.
     pub fn ask(&mut self) {

@@ -67,8 +67,8 @@ pub(crate) async fn unreachable(address: SocketAddr) -> io::Error {
     }
 }
 
-/// Whether ICMP reports the UDP port as closed within `timeout`.
-pub(crate) async fn is_port_closed(address: SocketAddr, timeout: Duration) -> bool {
+/// Whether ICMP reports the UDP port as closed within `timeout`. Sends one byte. Cancel safe.
+pub async fn is_port_closed(address: SocketAddr, timeout: Duration) -> bool {
     let answer = tokio::time::timeout(timeout, unreachable(address)).await;
     answer.is_ok_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
 }

@@ -5,4 +5,5 @@ pub(crate) mod channel;
 pub(crate) mod greet;
 pub(crate) mod members_only;
 mod outage;
+mod port;
 pub(crate) mod session;

@@ -9,6 +9,7 @@ use sinew_overlay::Path;
 use sinew_wire::Refusal;
 use tracing::info;
 
+use crate::node::port::Port;
 use crate::realm::call_session::CallSession;
 use crate::realm::context::Context;
 use crate::realm::member::Member;
@@ -48,13 +49,44 @@ impl Loss {
 }
 
 /// Keeps the calls of a link that has ended for the next one, or ends them.
-pub(super) fn begin(context: &Arc<Context>, member: &Arc<Member>, calls: CallSession, loss: Loss, path: Path) {
-    if let Some(outage) = member.call_slot.park(calls, loss != Loss::Final) {
-        context.tasks.spawn(watch(Arc::clone(context), Arc::clone(member), outage, loss, path));
-    }
+pub(super) fn begin(
+    context: &Arc<Context>,
+    member: &Arc<Member>,
+    calls: CallSession,
+    loss: Loss,
+    (path, port): (Path, Option<Port>),
+) {
+    let Some(outage) = member.call_slot.park(calls, loss != Loss::Final) else { return };
+
+    let (shared, member) = (Arc::clone(context), Arc::clone(member));
+    context.tasks.spawn(async move {
+        tokio::select! {
+            biased;
+            () = watch(&shared, &member, outage, loss, path) => {}
+            Some(()) = refusal(&shared, &member, port) => {
+                info!(peer = %member.peer.short(), "a node is down and its port is closed: the calls with it end");
+                shared.counters.calls_abandoned.inc();
+                member.call_slot.abandon(outage);
+            }
+        }
+    });
 }
 
-async fn watch(context: Arc<Context>, member: Arc<Member>, outage: u64, loss: Loss, path: Path) {
+/// Waits until the membership has declared the member down, and its port refuses. Neither is enough alone: a frozen node
+/// keeps its port, and a node behind a firewall may be reached on another path. `None` if there is no port to ask.
+async fn refusal(context: &Context, member: &Member, port: Option<Port>) -> Option<()> {
+    let port = port?;
+    let round_trip = member.activity.rtt().unwrap_or_default();
+    let is_down = || context.members.get(&member.peer).is_none();
+
+    member.gone.cancelled().await;
+    while !(is_down() && port.refuses(round_trip).await && is_down()) {
+        tokio::time::sleep(port.pause()).await;
+    }
+    Some(())
+}
+
+async fn watch(context: &Context, member: &Member, outage: u64, loss: Loss, path: Path) {
     let mut fail_over_after = Some(match loss {
         Loss::Planned => context.config.call_dead_after.min(PATIENCE),
         Loss::Broken | Loss::HungUp => STEP,
@@ -64,7 +96,7 @@ async fn watch(context: Arc<Context>, member: Arc<Member>, outage: u64, loss: Lo
 
     loop {
         // Asked at every step, because a dying process may close its link before its listener.
-        if loss == Loss::HungUp && path == Path::Unix && context.has_closed_socket(&member) {
+        if loss == Loss::HungUp && path == Path::Unix && context.has_closed_socket(member) {
             return member.call_slot.abandon(outage);
         }
 

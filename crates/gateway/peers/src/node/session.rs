@@ -20,16 +20,19 @@ use sinew_wire::round_trip::{RoundTrip, patience};
 use sinew_wire::{Control, Frame, FrameKind, FrameLimits, HEADER_LEN, Limit, MAX_LARGE_PAYLOAD, MeshControl, Refusal};
 use tokio::sync::Notify;
 use tokio::time::timeout;
+use tokio_util::task::AbortOnDropHandle;
 use tracing::{info, warn};
 
 use crate::node::greet::{self, Position};
 use crate::node::outage::{self, Loss};
+use crate::node::port::Port;
 use crate::pool::Closed;
 use crate::pool::handle::{Admission, Close};
 use crate::realm::call_session::CallSession;
 use crate::realm::config::LEAVE_TIME;
 use crate::realm::context::Context;
 use crate::realm::inbound::InboundGuard;
+use crate::realm::info::LinkInfo;
 use crate::realm::listings;
 use crate::realm::member::Member;
 
@@ -55,7 +58,7 @@ struct Resumed<'a> {
     inbound: &'a mut Inbound,
     calls: CallSession,
     position: Position,
-    path: Path,
+    info: &'a LinkInfo,
 }
 
 /// Finishes the greeting, serves the link, and reports its end to the pool.
@@ -77,7 +80,7 @@ pub(crate) async fn run(context: &Arc<Context>, opened: Opened) {
         if has_calls {
             context.counters.calls_resumed.inc();
         }
-        Ok::<_, End>(Resumed { inbound, calls, position: theirs, path: info.path })
+        Ok::<_, End>(Resumed { inbound, calls, position: theirs, info: &info })
     };
     let resumed = tokio::select! {
         biased;
@@ -148,7 +151,7 @@ fn count(context: &Context, end: &End, close: &Close) -> Closed {
 async fn serve(
     context: &Arc<Context>,
     member: &Arc<Member>,
-    Resumed { inbound, calls, position, path }: Resumed<'_>,
+    Resumed { inbound, calls, position, info }: Resumed<'_>,
     greeting: Greeting,
     close: &Close,
 ) -> End {
@@ -184,9 +187,11 @@ async fn serve(
     };
     session.ask_for_time(now);
     session.liveness.enable_probe(&reader, Some(&queue));
-    if path == Path::Unix {
+    if info.path == Path::Unix {
         session.liveness.guard(&queue, LOCAL_GUARD);
     }
+    let finding_port = Port::of(info.clone(), context.overlay.is_path_thin(member.peer));
+    let finding_port = AbortOnDropHandle::new(tokio::spawn(finding_port));
     member.activity.touch(now);
     member.take_waiting_calls();
     member.questions.link_up(&outgoing);
@@ -207,11 +212,13 @@ async fn serve(
     let mut connection = Connection::new(reader, writer);
     let Err(end) = session.run(&mut connection, &calls_held, close).await;
 
-    let loss = if session.is_dead { Loss::Final } else { Loss::of(&end, path) };
+    let loss = if session.is_dead { Loss::Final } else { Loss::of(&end, info.path) };
+    let found_port = if finding_port.is_finished() { finding_port.await.ok().flatten() } else { None };
+    let port = session.liveness.trusted_port().map(Port::udp).or(found_port);
     drop(session.liveness);
     // Otherwise the peer would dial again, only to learn that its last frames have arrived.
     session.calls.acknowledge(&outgoing);
-    outage::begin(context, member, session.calls, loss, path);
+    outage::begin(context, member, session.calls, loss, (info.path, port));
 
     outgoing.close(end.goodbye(), false);
     let hurry = matches!(end, End::Closed(Refusal::Replaced) | End::Broken(_) | End::Silent(_));
