@@ -20,6 +20,8 @@ pub enum Tag {
     Certificate,
     /// How many members have left while the node was cut off. The others have missed their goodbyes.
     Departures,
+    /// The nodes on this node's host whose processes it has seen end. It gets only the room that the addresses leave.
+    Ended,
     /// In a node's last record, the subscribers that have missed its messages.
     Gaps,
     /// The host and port of the node's listener for HTTP.
@@ -83,6 +85,7 @@ impl Tag {
             Self::Backup => ("backup", SHORT),
             Self::Certificate => ("cert", LONG),
             Self::Departures => ("departures", SHORT),
+            Self::Ended => ("ended", LONG),
             Self::Gaps => ("gaps", LONG),
             Self::Http => ("http", LONG),
             Self::Https => ("https", LONG),
@@ -216,8 +219,13 @@ impl Tags {
     /// The client addresses, followed by all valid tags. If a record has no room for both, the last addresses go.
     pub fn after(&self, addresses: Vec<String>) -> Vec<String> {
         let mut room = ListRoom::DATA;
-        let tags = room.fill(self.0.iter().filter_map(|(tag, value)| tag.entry(value)).collect());
-        [room.fill(addresses), tags].concat()
+        let entries = |is_optional: bool| -> Vec<String> {
+            let tags = self.0.iter().filter(|(tag, _)| (**tag == Tag::Ended) == is_optional);
+            tags.filter_map(|(tag, value)| tag.entry(value)).collect()
+        };
+
+        let tags = room.fill(entries(false));
+        [room.fill(addresses), tags, room.fill(entries(true))].concat()
     }
 }
 
@@ -288,7 +296,7 @@ pub(crate) mod tests {
 
     #[test]
     fn each_tag_travels_as_in_release_0_2_0() {
-        assert_eq!(Tag::Anchors as usize + 1, RELEASED.len());
+        assert_eq!(Tag::Anchors as usize + 1, RELEASED.len() + [Tag::Ended].len());
         let all = Tags(RELEASED.into_iter().map(|(tag, _)| (tag, "x".to_owned())).collect());
         assert_eq!(all.after(Vec::new()), RELEASED.map(|(_, entry)| entry));
 
@@ -297,6 +305,17 @@ pub(crate) mod tests {
             let found: Vec<_> = RELEASED.iter().filter_map(|(other, _)| Some((*other, other.of(&info)?))).collect();
             assert_eq!(found, [(tag, entry.split_once('=').unwrap().1)]);
         }
+    }
+
+    #[test]
+    fn a_report_of_ended_nodes_takes_the_room_of_no_address() {
+        let mut tags = Tags::default();
+        let addresses = vec!["quic://10.0.0.1:4400".to_owned(); crate::MAX_ADDRESSES];
+        let without = tags.after(addresses.clone());
+
+        tags.set(Tag::Ended, Some("x".to_owned()));
+        assert_eq!(tags.after(Vec::new()), ["ended=x"]);
+        assert_eq!(tags.after(addresses), without);
     }
 
     #[test]

@@ -229,7 +229,11 @@ impl Context {
 
     /// For a member on this host, whether its process has ended. A stopped process still has its socket.
     pub(crate) fn has_closed_socket(&self, member: &Member) -> bool {
-        let Some(socket) = self.socket_of(member) else { return true };
+        // A node that starts removes the sockets of dead ones. But a logout removes all, with that of this node.
+        let Some(socket) = self.socket_of(member) else {
+            let sockets = self.config.local_sockets.as_ref();
+            return sockets.is_some_and(|sockets| sockets.find(self.peer, self.epoch()).is_some());
+        };
 
         // The refusal comes at once.
         let attempt = UnixStream::connect(socket).now_or_never();

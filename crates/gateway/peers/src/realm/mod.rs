@@ -7,6 +7,7 @@ pub(crate) mod context;
 pub(crate) mod counters;
 mod departed;
 pub(crate) mod driver;
+mod ends;
 pub(crate) mod farewell;
 pub(crate) mod host;
 pub(crate) mod inbound;

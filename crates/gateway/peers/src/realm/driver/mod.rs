@@ -1,6 +1,7 @@
 //! The membership task. It owns the state machine, sends its messages over the overlay, and passes its events to
 //! pub/sub, discovery and the pool.
 
+mod crashes;
 mod events;
 mod pause;
 mod publishing;
@@ -27,6 +28,7 @@ use tracing::{debug, info, warn};
 
 use crate::node::accept;
 use crate::realm::context::Context;
+use crate::realm::ends::Ends;
 use crate::realm::info::Settled;
 use crate::realm::member::Member;
 use crate::realm::{anchors, departed};
@@ -87,6 +89,7 @@ pub(crate) struct Driver {
     mesh: Vec<String>,
     /// Failed members, which may only be unreachable. Bounded by the number that the membership remembers.
     away: HashMap<PeerId, Arc<Member>>,
+    ends: Ends,
     /// The epochs of the members that were away when the last run ended, until they are told of their gap.
     untold: HashMap<PeerId, u64>,
     on_first_member: Option<FirstMember>,
@@ -127,6 +130,7 @@ impl Driver {
             data,
             left_out: Vec::new(),
             away: HashMap::new(),
+            ends: Ends::default(),
             on_first_member: Some(on_first_member),
             is_review_due: true,
             absence: Absence::default(),
@@ -191,7 +195,9 @@ impl Driver {
                 }
                 () = sleep_until(self.membership.next_deadline()) => self.membership.handle_timeout(Instant::now()),
                 _ = anchor_reviews.tick() => {
-                    self.away.values().for_each(|member| self.look_for_end_of(member));
+                    for member in self.away.values().cloned().collect::<Vec<_>>() {
+                        self.look_for_end_of(&member);
+                    }
                     turn += 1;
                     for peer in anchors::review(&self.context, turn) {
                         self.membership.greet(peer, Instant::now());
@@ -315,16 +321,7 @@ impl Driver {
                 }
             }
             Command::Forget { nodes, done } => {
-                nodes.iter().for_each(|peer| self.membership.give_up_on(peer, now));
-                self.perform();
-
-                for peer in nodes {
-                    if self.context.members.get(&peer).is_none() {
-                        self.remove(&peer);
-                    }
-                }
-                self.review();
-                self.context.members.watchers.send_replace(());
+                self.stop_missing(&nodes, now);
                 let _gave_up = done.send(());
             }
             Command::Leave { done } => {
@@ -462,13 +459,6 @@ impl Driver {
     fn remove(&mut self, peer: &PeerId) {
         self.context.learn(|knowledge| knowledge.left(peer));
         self.is_review_due = true;
-    }
-
-    fn look_for_end_of(&self, member: &Member) {
-        let may_see = self.context.knowledge().may_see_end_of(&member.peer);
-        if may_see && self.context.has_closed_socket(member) {
-            self.context.learn(|knowledge| knowledge.ended(&member.peer));
-        }
     }
 
     /// Tells the subscribers if this node has been away. A node without others has missed nothing in a suspend.

@@ -52,6 +52,7 @@ impl Driver {
             }
 
             self.membership.set_partners(partners::of(&self.context, self.last_snapshot));
+            self.review_ends(self.last_snapshot);
             self.review();
             self.context.note(|knowledge| {
                 knowledge.take_records(self.membership.failed().map(sinew_membership::Member::record))
