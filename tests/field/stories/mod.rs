@@ -7,6 +7,7 @@ mod fleet;
 mod homes;
 mod idle;
 mod large;
+mod long_calls;
 mod machine;
 mod order;
 mod paths;
