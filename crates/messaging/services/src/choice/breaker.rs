@@ -39,8 +39,9 @@ impl Breaker {
         Self { state: State::Closed, failures: 0, network: 0, timeouts: 0, opened: 0, unreachable: false }
     }
 
-    /// Starts allowing probes.
+    /// Starts allowing probes. A probe may run for minutes, so the calls that nobody else can take do not wait for it.
     pub(crate) const fn half_open(&mut self) {
+        self.unreachable = false;
         self.state = State::HalfOpen { passed: 0, probing: false };
     }
 
@@ -57,7 +58,7 @@ impl Breaker {
             State::Closed => self.ended_closed(verdict, config, now),
             State::HalfOpen { passed, .. } if pick.probe => self.ended_probe(verdict, passed, config, now),
             _ if pick.forced && verdict == Verdict::Success => *self = Self::new(),
-            _ if pick.forced && verdict == Verdict::NetworkFailure => self.unreachable = true,
+            State::Open { .. } if pick.forced && verdict == Verdict::NetworkFailure => self.unreachable = true,
             // The call was sent before the breaker opened, or has failed as expected.
             State::Open { .. } | State::HalfOpen { .. } => {}
         }

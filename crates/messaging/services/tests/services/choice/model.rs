@@ -94,7 +94,7 @@ impl Instance {
                 self.state = State::HalfOpen { passed: passed + 1, probing: false };
             }
             (_, Outcome::Success { .. }) if forced => self.close(),
-            (_, Outcome::NetworkFailure) if forced => self.unreachable = true,
+            (State::Open(_), Outcome::NetworkFailure) if forced => self.unreachable = true,
             _ => {}
         }
     }
@@ -214,6 +214,7 @@ impl Model {
             let passed = if let State::HalfOpen { passed, .. } = instance.state { passed } else { 0 };
             assert!(instance.state != State::Closed && instance.lets(now).is_some());
             instance.state = State::HalfOpen { passed, probing: true };
+            instance.unreachable = false;
         }
     }
 

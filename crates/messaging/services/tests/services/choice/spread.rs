@@ -392,5 +392,7 @@ fn a_reconnected_node_is_probed_at_once() {
     let pick = balancer.choose(BALANCED, &[], now).expect("one is back");
     assert!(pick.probe && pick.id == id(0));
     balancer.started(&pick, now);
-    assert_eq!(balancer.choose(BALANCED, &[], now), None, "one call at a time");
+
+    let next = balancer.choose(BALANCED, &[], now).expect("a call does not wait for the end of the probe");
+    assert!(!next.probe && next.id == id(0));
 }
