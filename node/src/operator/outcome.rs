@@ -95,7 +95,7 @@ impl<'a> ExpectedNode<'a> {
 
     /// Whether the node has this list only in memory. A node of release 0.2.0 says only that it has a problem.
     fn lacks_on_disk(&self, list: &Head) -> bool {
-        self.has(list) && self.report.is_some_and(|report| !report.saved.unwrap_or(report.problem.is_none()))
+        self.has(list) && self.report.is_some_and(|report| !report.saved.unwrap_or_else(|| report.problem.is_none()))
     }
 }
 

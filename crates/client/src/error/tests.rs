@@ -172,6 +172,7 @@ fn errors_of_services_and_calls_say_their_cause_once() {
         NotSent => CallError::NotSent("gone".to_owned()),
         Declined => CallError::Declined("down".to_owned()),
         Unknown => CallError::Unknown("gone".to_owned()),
+        Idle => CallError::Idle(TIME),
         Overloaded => CallError::Overloaded { retry_after: TIME },
         TimedOut => CallError::TimedOut { maybe_executed: true },
         Application => CallError::Application { code: 1, body: Bytes::from_static(b"no") },
