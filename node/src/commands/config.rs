@@ -75,6 +75,7 @@ pub(crate) fn load(flags: &NodeFlags, matches: &ArgMatches) -> Result<Loaded, Co
         loader = loader.flag(key, "--set", std::slice::from_ref(value))?;
     }
     let loaded = loader.finish_quietly()?;
+    loaded.check_invite()?;
     match loaded.settings().listeners().iter().find(|address| matches!(address, Address::Memory(_))) {
         None => Ok(loaded),
         Some(address) => {

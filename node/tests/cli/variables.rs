@@ -57,11 +57,9 @@ async fn a_node_takes_sinew_invite_only_if_it_is_meant_for_it() -> Result<()> {
     for value in ["secrets/join", &text] {
         assert_eq!(invite_of(&user, value, "").await?, (true, String::new()));
     }
-    for (value, flags, reason) in [
-        ("lamps.invite", "", "no invite for nodes"),
-        ("missing.join", "", "cannot be read"),
-        ("secrets/join", "--realm other", "the setting realm"),
-    ] {
+    for (value, flags, reason) in
+        [("lamps.invite", "", "no invite for nodes"), ("secrets/join", "--realm other", "the setting realm")]
+    {
         let (is_taken, warnings) = invite_of(&user, value, flags).await?;
         ensure!(!is_taken && warnings.contains("SINEW_INVITE is ignored") && warnings.contains(reason), "{warnings}");
     }
@@ -71,7 +69,19 @@ async fn a_node_takes_sinew_invite_only_if_it_is_meant_for_it() -> Result<()> {
     let (is_taken, warnings) = invite_of(&user, "secrets/join", "--data-dir joined").await?;
     ensure!(!is_taken && warnings.contains("joined a realm already"), "{warnings}");
     assert_eq!(invite_of(&user, "shop/join", "--data-dir joined").await?, (false, String::new()));
+    let (is_taken, warnings) = invite_of(&user, "missing.join", "--data-dir joined").await?;
+    ensure!(!is_taken && warnings.contains("cannot be read"), "{warnings}");
     Ok(())
+}
+
+#[tokio::test]
+async fn a_broken_sinew_invite_stops_a_new_node_and_no_other_command() -> Result<()> {
+    let user = with_realm().await?;
+    std::fs::write(user.path("empty.join"), "")?;
+
+    user.expect("SINEW_INVITE=missing.join sinew up --data-dir new", 2, "cannot be read").await?;
+    user.expect("SINEW_INVITE=empty.join sinew up --data-dir new", 2, "not a join file").await?;
+    user.ok("SINEW_INVITE=missing.join sinew realm join secrets/join").await.map(drop)
 }
 
 #[tokio::test]

@@ -8,12 +8,21 @@ use crate::access::read_join_text;
 
 pub(super) const NAME: &str = "SINEW_INVITE";
 
-/// Whether the variable becomes the setting `invite`. The error says why it is ignored, and never quotes the value.
-pub(super) fn applies(value: &str, settings: &Settings) -> Result<bool, String> {
+/// Why the node does not take the variable. The text never quotes the value.
+pub(super) enum Unusable {
+    /// It is an invite, but not for this node.
+    Foreign(String),
+    /// It cannot be read, so it may have been meant for this node.
+    Broken(String),
+}
+
+/// Whether the variable becomes the setting `invite`.
+pub(super) fn applies(value: &str, settings: &Settings) -> Result<bool, Unusable> {
     let JoinFile { invite, .. } = match Given::parse(value) {
         Ok(Given::Text(file)) => *file,
         Ok(Given::Path(path)) => {
-            let text = read_join_text(&path).map_err(|error| format!("its file cannot be read: {error}"))?;
+            let text =
+                read_join_text(&path).map_err(|error| Unusable::Broken(format!("its file cannot be read: {error}")))?;
             parse(&text, "its file is not a join file")?
         }
         Err(_) => parse(value, "it is neither a join file nor the path of a file that exists")?,
@@ -25,25 +34,26 @@ pub(super) fn applies(value: &str, settings: &Settings) -> Result<bool, String> 
         if own.is_some_and(|own| own.invite.reveal() == invite.reveal()) {
             return Ok(false);
         }
-        return Err("this node has joined a realm already".to_owned());
+        return Err(Unusable::Foreign("this node has joined a realm already".to_owned()));
     }
 
     let (invited, configured) = (invite.realm().name(), &settings.realm);
     if configured != invited && *configured != Settings::default().realm {
-        return Err(format!("it invites to realm {invited:?}, but the setting realm is {configured:?}"));
+        let reason = format!("it invites to realm {invited:?}, but the setting realm is {configured:?}");
+        return Err(Unusable::Foreign(reason));
     }
     Ok(true)
 }
 
 /// `unrelated` is the error for a text that has no trace of an invite.
-fn parse(text: &str, unrelated: &str) -> Result<JoinFile, String> {
+fn parse(text: &str, unrelated: &str) -> Result<JoinFile, Unusable> {
     text.parse::<JoinFile>().map_err(|error| {
         if text.parse::<InviteFile>().is_ok() {
-            "it holds an invite for clients, and no invite for nodes".to_owned()
+            Unusable::Foreign("it holds an invite for clients, and no invite for nodes".to_owned())
         } else if text.contains("sinew1") {
-            error.to_string()
+            Unusable::Broken(error.to_string())
         } else {
-            unrelated.to_owned()
+            Unusable::Broken(unrelated.to_owned())
         }
     })
 }

@@ -3,6 +3,7 @@ use std::path::Path;
 
 use toml::de::{DeTable, DeValue};
 
+use super::invite_variable::Unusable;
 use super::values::quoted;
 use super::{ConfigError, KEYS, Key, Origin, Settings, invite_variable, protocols, text};
 
@@ -16,9 +17,20 @@ pub struct Loaded {
     settings: Settings,
     origins: BTreeMap<&'static str, Origin>,
     warnings: Vec<String>,
+    /// Why `SINEW_INVITE` cannot be read, if the node has no other invite.
+    broken_invite: Option<String>,
 }
 
 impl Loaded {
+    /// Fails if `SINEW_INVITE` is unreadable or damaged, and the node has no other invite. Such a node would run alone,
+    /// and without an access list.
+    pub fn check_invite(&self) -> Result<(), ConfigError> {
+        let Some(reason) = &self.broken_invite else { return Ok(()) };
+        let origin = Origin::Environment(invite_variable::NAME.to_owned());
+        let problem = format!("{reason}. Correct the variable, or unset it to run without an access list");
+        Err(ConfigError::Value { origin, key: "invite", problem })
+    }
+
     /// The variables that were ignored although they look like settings, and why.
     pub fn warnings(&self) -> &[String] {
         &self.warnings
@@ -136,13 +148,15 @@ impl Loader {
     /// Validates the merged configuration, and logs its [warnings](Loaded::warnings).
     pub fn finish(self) -> Result<Loaded, ConfigError> {
         let loaded = self.finish_quietly()?;
+        loaded.check_invite()?;
         loaded.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         Ok(loaded)
     }
 
-    /// Like [`Loader::finish`], for a program that shows the [warnings](Loaded::warnings) itself.
+    /// Like [`Loader::finish`], for a program that shows the [warnings](Loaded::warnings) itself. It must also
+    /// call [`Loaded::check_invite`] before it starts a node.
     pub fn finish_quietly(mut self) -> Result<Loaded, ConfigError> {
-        self.apply_invite_variable()?;
+        let broken_invite = self.apply_invite_variable()?;
 
         let Self { mut settings, origins, warnings, .. } = self;
         // Only here is it known whether the default limit was asked for, and so applies to MQTT too.
@@ -153,7 +167,7 @@ impl Loader {
             }
         }
         match settings.validate() {
-            Ok(()) => Ok(Loaded { settings, origins, warnings }),
+            Ok(()) => Ok(Loaded { settings, origins, warnings, broken_invite }),
             Err(invalid) => {
                 let origin = origins.get(invalid.key).cloned().unwrap_or(Origin::Default);
                 Err(ConfigError::Invalid { origin, invalid })
@@ -171,19 +185,21 @@ impl Loader {
         }
     }
 
-    fn apply_invite_variable(&mut self) -> Result<(), ConfigError> {
-        let Some(value) = self.invite.take() else { return Ok(()) };
+    /// Returns the reason for which [`Loaded::check_invite`] fails, if there is one.
+    fn apply_invite_variable(&mut self) -> Result<Option<String>, ConfigError> {
+        let Some(value) = self.invite.take() else { return Ok(None) };
         let origin = Origin::Environment(invite_variable::NAME.to_owned());
 
         match invite_variable::applies(value.reveal(), &self.settings) {
             Ok(true) => self.set(known("invite", &origin)?, &[value.reveal().to_owned()], origin)?,
             Ok(false) => {}
-            Err(reason) => {
+            Err(Unusable::Broken(reason)) if !self.settings.has_invite() => return Ok(Some(reason)),
+            Err(Unusable::Broken(reason) | Unusable::Foreign(reason)) => {
                 let effect = if self.settings.has_invite() { "" } else { "; this node runs without an access list" };
                 self.warnings.push(format!("{origin} is ignored, because {reason}{effect}"));
             }
         }
-        Ok(())
+        Ok(None)
     }
 
     fn set(&mut self, key: &'static Key, values: &[String], origin: Origin) -> Result<(), ConfigError> {
