@@ -67,6 +67,18 @@ def test_a_period_of_which_a_limit_has_dropped_a_part_is_partial(nodes: Nodes) -
         assert ("lagged" in curl(node, f"/streams/s/messages?from={start}").json()) == is_partial
 
 
+def test_an_export_that_a_limit_overtakes_is_partial(nodes: Nodes) -> None:
+    node = nodes.node(listen=())
+    node.sinew("stream", "create", "s", "--keep-count=64")
+    node.sinew("pub", "s.a", "-", "--count=64", "--level=durable", input=b"x" * 500_000)
+
+    with node.running("stream", "export", "s") as export:
+        assert export.stdout.readline()
+        node.sinew("pub", "s.a", "x", "--count=64", "--level=durable")
+        assert b'"lagged"' in export.stdout.read()
+        assert export.wait() == PARTIAL
+
+
 def test_a_message_that_waits_for_a_subscription_is_counted(nodes: Nodes) -> None:
     near, _ = nodes.mesh(2, listen=("nats",))
     with Client(near.port("nats")) as client:

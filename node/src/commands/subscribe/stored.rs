@@ -27,6 +27,8 @@ const FIRST_READ: Duration = Duration::from_secs(3);
 enum Item {
     /// With whether the reader is stale.
     Read(ReadEvent, bool),
+    /// A limit has removed this many messages between those that were read and the end of the read.
+    Overtaken(u64),
     Delivered(Delivery),
 }
 
@@ -50,14 +52,19 @@ pub(super) struct Stored {
 /// What makes the output of a read that ends incomplete.
 struct Doubts {
     start: Start,
-    has_missed: bool,
+    is_incomplete: bool,
     /// The streams that are copies which lag.
     lagging: Vec<String>,
 }
 
 impl Doubts {
     const fn new(start: Start) -> Self {
-        Self { start, has_missed: false, lagging: Vec::new() }
+        Self { start, is_incomplete: false, lagging: Vec::new() }
+    }
+
+    /// The first and the last messages are whatever is left, so a gap before them does not count.
+    const fn note_gap(&mut self) {
+        self.is_incomplete |= matches!(self.start, Start::Seq(_) | Start::TimeMs(_));
     }
 }
 
@@ -110,10 +117,10 @@ impl Stored {
         })
     }
 
-    /// Fails if what was printed is not all that was asked for. The first and the last messages are whatever is left.
+    /// Fails if what was printed is not all that was asked for.
     pub(super) async fn ensure_whole(&mut self, client: &Client) -> Result<()> {
-        let Some(Doubts { start, has_missed, lagging }) = self.doubts.take() else { return Ok(()) };
-        if has_missed && matches!(start, Start::Seq(_) | Start::TimeMs(_)) {
+        let Some(Doubts { is_incomplete, lagging, .. }) = self.doubts.take() else { return Ok(()) };
+        if is_incomplete {
             return Err(partial("the output is incomplete, because some of these messages are no longer stored"));
         }
 
@@ -139,7 +146,11 @@ impl Stored {
             match item {
                 Some(Ok(Item::Read(ReadEvent::Message(message), stale))) => printer.stored(&message, None, stale)?,
                 Some(Ok(Item::Read(ReadEvent::Lagged(missed), _))) => {
-                    self.doubts.iter_mut().for_each(|doubts| doubts.has_missed = true);
+                    self.doubts.iter_mut().for_each(Doubts::note_gap);
+                    printer.lagged(missed)?;
+                }
+                Some(Ok(Item::Overtaken(missed))) => {
+                    self.doubts.iter_mut().for_each(|doubts| doubts.is_incomplete = true);
                     printer.lagged(missed)?;
                 }
                 Some(Ok(Item::Read(ReadEvent::Stale, _))) => report_stale(true, printer.output),
@@ -224,15 +235,29 @@ pub(crate) async fn print_json(message: &StoredMessage, output: Output) -> Resul
 }
 
 fn events(reader: Reader, follow: bool, until: Option<Until>) -> Items {
-    let next = move |mut reader: Reader| async move {
+    let next = move |(mut reader, last_read): (Reader, Option<u64>)| async move {
         match reader.next().await {
             Ok(ReadEvent::CaughtUp) if !follow => None,
             Ok(ReadEvent::Message(message)) if !follow && message.seq() > reader.last_seq_at_start() => None,
             Ok(ReadEvent::Message(message)) if until.is_some_and(|until| is_beyond(&message, until)) => None,
-            event => Some((event.map(|event| Item::Read(event, reader.is_stale())), reader)),
+            Ok(ReadEvent::Lagged(missed)) if last_read.is_some_and(|seq| seq < last_wanted(&reader, until)) => {
+                Some((Ok(Item::Overtaken(missed)), (reader, last_read)))
+            }
+            event => {
+                let last_read =
+                    if let Ok(ReadEvent::Message(message)) = &event { Some(message.seq()) } else { last_read };
+                Some((event.map(|event| Item::Read(event, reader.is_stale())), (reader, last_read)))
+            }
         }
     };
-    stream::unfold(reader, next).boxed()
+    stream::unfold((reader, None), next).boxed()
+}
+
+fn last_wanted(reader: &Reader, until: Option<Until>) -> u64 {
+    match until {
+        Some(Until::Seq(last)) => last.min(reader.last_seq_at_start()),
+        Some(Until::Time(_)) | None => reader.last_seq_at_start(),
+    }
 }
 
 fn is_beyond(message: &StoredMessage, until: Until) -> bool {
