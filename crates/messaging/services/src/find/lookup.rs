@@ -91,8 +91,9 @@ impl DiscoveryState {
         };
         let _is_late = time::timeout(ARRIVAL_TIME, knowledge.wait_for(|known| late(known).is_empty())).await.is_err();
 
+        let left_out: Vec<_> = self.state.lock().coverage.partial().collect();
         let knowledge = knowledge.borrow();
-        let mut nodes = [late(&knowledge), knowledge.unreachable(None, clock::now())].concat();
+        let mut nodes = [late(&knowledge), knowledge.unreachable(None, clock::now()), left_out].concat();
         nodes.sort_unstable();
         nodes.dedup();
         nodes

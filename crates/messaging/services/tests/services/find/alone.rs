@@ -163,6 +163,7 @@ async fn the_directory_is_listed_in_pages_and_bounded() {
     discovery.remote_changed(peer(4), "$sys", Some(1));
     discovery.remote_changed(peer(200), "f", Some(1));
     assert_eq!((discovery.stats().directory_refused, discovery.stats().directory_entries), (3, 5));
+    assert!(discovery.unlisted_nodes().await.contains(&peer(4)));
     assert_eq!(discovery.list(&UNRESTRICTED, None, 2), (vec![row("a", 2, 1), row("b", u32::MAX, 3)], true));
     assert_eq!(discovery.list(&UNRESTRICTED, Some("b"), 2), (vec![row("c", 1, 1), row("d", 1, 1)], false));
     discovery.remote_changed(peer(3), "d", None);
@@ -170,6 +171,8 @@ async fn the_directory_is_listed_in_pages_and_bounded() {
     assert_eq!(discovery.list(&UNRESTRICTED, None, 9), (vec![row("a", 2, 1), row("b", 2, 2)], false));
     discovery.remote_gone(peer(1));
     assert_eq!(discovery.list(&UNRESTRICTED, None, 9), (vec![row("b", 1, 1)], false));
+    discovery.remote_gone(peer(4));
+    assert!(!discovery.unlisted_nodes().await.contains(&peer(4)));
 }
 
 fn changed(name: &str, instances: u32) -> Watched {
