@@ -202,9 +202,11 @@ def _mesh_attempts(options: _options.NodeOptions) -> list[tuple[list[Setting], l
     if not mesh and not bootstrap and not (has_joined and joins_other_hosts):
         return [([], [])]
 
-    # Such a node has always stayed on loopback, and an upgrade must not open it to the network.
+    # On loopback it would never meet the other hosts, and an upgrade must not open it to the network.
     if is_open and not is_public and not has_listeners and not isinstance(mesh, str):
-        log.warning("this node stays on its own host, although its settings say `open`: pass open=True to change that")
+        raise InvalidArgument(
+            "`open` is only in the settings: pass open=True to admit other hosts, or remove it to stay on this host"
+        )
 
     host, port = _split(mesh) if isinstance(mesh, str) else ("127.0.0.1", _MESH_PORT)
     hosts = _all_interfaces() if is_public and not isinstance(mesh, str) else [host]

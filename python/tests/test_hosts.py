@@ -131,8 +131,11 @@ def test_the_default_listeners_follow_the_merged_settings(join_file, caplog):
     assert not is_public(mesh=True) and not caplog.records
 
     # These nodes have no access list, and have stayed on loopback in earlier releases.
-    assert not is_public(mesh=True, config="open.toml") and not is_public(mesh=True, settings={"open": True})
-    assert caplog.text.count("pass open=True") == 2
+    for options in {"config": "open.toml"}, {"settings": {"open": True}}:
+        with pytest.raises(sinew.InvalidArgument, match="pass open=True"):
+            is_public(mesh=True, **options)
+        assert is_public(mesh=True, open=True, **options)
+    assert not is_public(mesh=True, config="open.toml", open=False)
 
 
 def test_check_finds_a_node_under_cron_and_after_a_logout(start, meeting_point, monkeypatch):
