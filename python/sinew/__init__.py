@@ -76,6 +76,7 @@ if _typing.TYPE_CHECKING:
         ScheduleInfo,
         Service,
         ServiceChange,
+        Services,
         ServicesReport,
         Settled,
         Stale,
@@ -98,7 +99,7 @@ __all__ = [
     "ServiceChange", "ServicesReport", "Serving", "Settled", "Stale", "Stored", "StoredMessage", "Stream", "StreamInfo",
     "Subscription", "TimedOut", "TopicInfo", "Transaction", "UnknownOutcome", "View", "ViewChange", "WrongRevision",
     "blocking", "connect", "embedded",
-    "AnsweredBy", "Description", "OpenCall", "Procedure", "ProviderLost", "StreamProcedure",
+    "AnsweredBy", "Description", "OpenCall", "Procedure", "ProviderLost", "Services", "StreamProcedure",
 ]  # fmt: skip
 
 if not _typing.TYPE_CHECKING:

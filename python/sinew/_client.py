@@ -510,12 +510,15 @@ class Client(Closing):
         rows, missing, complete = await self._run(_native.lookup_report(self._native, name, timeout))
         return records.LookupReport(_instances(rows), missing, complete)
 
-    async def services(self) -> list[records.Service]:
-        """The services of the realm, sorted by name."""
-        return [records.Service(*row) for row in await self._run(_native.services(self._native))]
+    async def services(self) -> records.Services:
+        """The services of the realm, sorted by name. The list's `complete` is false while nodes are missing."""
+        report = await self.services_report()
+        found = records.Services(report.services)
+        found.missing, found.complete = report.missing, report.complete
+        return found
 
     async def services_report(self) -> records.ServicesReport:
-        """Like `services`, and names the nodes whose services may be missing."""
+        """The services, and the nodes whose services may be missing."""
         rows, missing = await self._run(_native.services_report(self._native))
         return records.ServicesReport([records.Service(*row) for row in rows], missing, not missing)
 

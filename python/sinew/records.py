@@ -221,6 +221,13 @@ class Service:
     nodes: int
 
 
+class Services(list[Service]):
+    """The services of the realm. `missing` and `complete` are those of a `ServicesReport`."""
+
+    missing: list[str]
+    complete: bool
+
+
 @dataclass(frozen=True)
 class ServicesReport:
     """The services of the realm, and the nodes that may have further services or instances."""

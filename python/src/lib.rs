@@ -72,7 +72,7 @@ mod _native {
         runner::{Attempt, Runner, start_runner},
         schedules::{list_schedules, schedule, unschedule},
         serve::{Call, serve},
-        services::{announce, find, lookup, lookup_report, services, services_report, settle, watch_services},
+        services::{announce, find, lookup, lookup_report, services_report, settle, watch_services},
         sigterm::reset_sigterm,
         source::Source,
         streams::{Bucket, Stream, list_streams, open_bucket},

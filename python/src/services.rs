@@ -61,14 +61,6 @@ fn instance_rows(instances: Vec<sinew_client::ServiceInstance>) -> Vec<InstanceR
         .collect()
 }
 
-#[pyfunction]
-pub(crate) fn services(client: &Client) -> PyResult<Operation> {
-    client.operation(|client| async move {
-        let rows = client.services().all().await?.into_iter().map(|of| (of.name, of.instances, of.nodes));
-        Ok(value(rows.collect::<Vec<_>>()))
-    })
-}
-
 /// Gives the services, and the ids of the missing nodes.
 #[pyfunction]
 pub(crate) fn services_report(client: &Client) -> PyResult<Operation> {

@@ -117,7 +117,7 @@ def test_all_annotations_can_be_evaluated(module: Any) -> None:
     functions = [one for one in filter(inspect.isfunction, public + methods) if not one.__name__.startswith("_")]
 
     hints = {function.__qualname__: typing.get_type_hints(function) for function in functions}
-    assert hints["Client.services"]["return"] == list[sinew.Service]
+    assert hints["Client.services"]["return"] is sinew.Services
 
 
 def test_the_node_knows_which_options_are_its_own() -> None:

@@ -49,6 +49,8 @@ def test_a_list_of_services_names_a_lost_node(start, meeting_point):
 
         pause(robot)
         wait_until(lambda: client.services_report() == sinew.ServicesReport([], [node], False))
+        listed = client.services()
+        assert (listed, listed.missing, listed.complete) == ([], [node], False)
 
 
 def test_a_call_to_all_calls_the_others_at_once_and_a_slow_node_when_it_answers(start, meeting_point):
