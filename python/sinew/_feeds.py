@@ -60,7 +60,7 @@ class Feed(Closing, Generic[T]):
 
     @property
     def missed(self) -> int:
-        """How many messages were dropped or removed before they could be read. A stored gap of unknown size is 1."""
+        """How many messages were dropped or removed before they could be read. A gap of unknown size is 1."""
         return self._missed
 
     @property
@@ -122,7 +122,7 @@ class Feed(Closing, Generic[T]):
         if row == "caught-up" and not self._follow:
             self._source.close()
         elif isinstance(row, int):
-            self._missed += row
+            self._missed += row or 1
         elif row == "caught-up":
             # From now on, events say whether a copy lags.
             self._began_stale = False
@@ -161,7 +161,7 @@ class Subscription(Feed[Message]):
 
     def _report_gap(self, missed: int) -> None:
         """The number is 0 after a reconnect, when it is unknown."""
-        self._missed += missed
+        self._missed += missed or 1
         self._report(records.Lagged(missed) if missed else records.Resumed())
 
     async def __anext__(self) -> Message:

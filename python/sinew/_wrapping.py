@@ -87,7 +87,7 @@ class Feed(_Closing[_feeds.Feed[Any]], Generic[T]):
 
     @property
     def missed(self) -> int:
-        """How many messages were dropped or removed before they could be read. A stored gap of unknown size is 1."""
+        """How many messages were dropped or removed before they could be read. A gap of unknown size is 1."""
         return self._inner.missed
 
     @property

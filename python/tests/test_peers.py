@@ -71,7 +71,7 @@ def test_a_node_that_was_declared_down_tells_its_subscribers(start, meeting_poin
         with sinew.blocking.embedded(mesh="{meeting_point}") as client, client.subscribe("news") as news:
             client.settle(60)
             print("ready")
-            print(type(next(iter(news.events()))).__name__)
+            print(type(next(iter(news.events()))).__name__, news.missed)
     """
     with sinew.blocking.embedded(mesh=meeting_point) as client:
         process = start(*program(laptop))
@@ -80,7 +80,7 @@ def test_a_node_that_was_declared_down_tells_its_subscribers(start, meeting_poin
         wait_until(lambda: client.node.peers == [])
 
         process.send_signal(signal.SIGCONT)
-        assert process.stdout.readline() == "Resumed\n"
+        assert process.stdout.readline() == "Resumed 1\n"
 
 
 def test_a_script_that_cannot_reach_its_realm_starts_and_learns_what_was_lost(meeting_point):

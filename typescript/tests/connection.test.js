@@ -112,7 +112,8 @@ test("calls wait for the node's limit, even before the node has named it", async
 test('a reconnect keeps the id, restores everything, and reports the gap', async (t) => {
   const link = await relay(t, node);
   const [client, other] = [open(t, link), open(t, node)];
-  const events = client.subscribe('news').events();
+  const news = client.subscribe('news');
+  const events = news.events();
   await serve(client, 'restored', () => 'here');
   const { id } = client;
 
@@ -120,6 +121,7 @@ test('a reconnect keeps the id, restores everything, and reports the gap', async
   assert.deepEqual(texts(await take(events, 1)), ['resumed']);
   await other.publish('news', 'after');
   assert.deepEqual(texts(await take(events, 1)), ['after']);
+  assert.equal(news.missed, 1);
   assert.deepEqual([await other.call('restored', 0, { patient: true, idempotent: true }), client.id], ['here', id]);
 });
 

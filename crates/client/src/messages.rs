@@ -45,8 +45,7 @@ impl Messages {
         self.subscription.stop().await
     }
 
-    /// The sum of all [`Event::Lagged`] so far. It may exclude messages published while the client was disconnected:
-    /// see [`Event::Resumed`].
+    /// The sum of all [`Event::Lagged`] so far. Each [`Event::Resumed`] is a gap of unknown size, and counts as one.
     pub const fn missed(&self) -> u64 {
         self.missed
     }
@@ -70,6 +69,7 @@ impl Stream for Messages {
                     tracing::warn!(pattern, missed, "the subscription missed messages");
                 }
                 Some(Event::Resumed) => {
+                    self.missed = self.missed.saturating_add(1);
                     let pattern = self.subscription.pattern().as_str();
                     tracing::warn!(pattern, "reconnected: messages published while disconnected are missing");
                 }

@@ -52,6 +52,7 @@ export class Subscription extends Feed<Message> {
   #queuedBytes = 0;
   #unreturned = 0;
   #returnedAt = 0;
+  #missed = 0;
   #failure: SinewError | undefined;
 
   /** The user for whom the queued messages were delivered. */
@@ -92,6 +93,11 @@ export class Subscription extends Feed<Message> {
     const closed = this.#connection.closedError();
     if (closed) this.fail(closed);
     else if (link && welcome && this.isOpen) this.request(link, welcome);
+  }
+
+  /** How many messages the loop has missed so far. A gap of unknown size counts as one. */
+  get missed(): number {
+    return this.#missed;
   }
 
   /**
@@ -210,6 +216,7 @@ export class Subscription extends Feed<Message> {
     const unread = this.#queue.first;
     if (unread?.type !== 'run') {
       if (!unread && this.#unreturned >= IDLE_CREDIT_BYTES) this.#returnCredit();
+      if (unread) this.#missed += unread.type === 'lagged' ? unread.missed : 1;
       this.#queue.shift();
       return unread;
     }
@@ -224,6 +231,7 @@ export class Subscription extends Feed<Message> {
       next.link.send({ type: 'Expired', token: BigInt(next.run.ack), messages });
       this.#advance(next, messages, next.run.bytes.length);
     }
+    this.#missed += missed;
     if (missed > 0) return { type: 'lagged', missed };
 
     const message = new Message(unread.run, unread.at, unread.taken);

@@ -117,6 +117,11 @@ async fn messages_alone_are_a_stream_that_counts_its_gaps() {
     let second = soon("a message", messages.next()).await.expect("is there");
     assert_eq!((second.seq(), messages.missed()), (5, 3));
     assert!(second.json::<Vec<u8>>().is_err());
+
+    peer.send(Control::Lagged { subscription: asked.subscription, missed: 0 }).await;
+    peer.deliver(Delivery::to(asked.subscription, 9, &[b"nine"])).await;
+    let third = soon("a message", messages.next()).await.expect("is there");
+    assert_eq!((third.seq(), messages.missed()), (9, 4), "a gap of unknown size counts as one");
 }
 
 #[tokio::test]
