@@ -68,8 +68,8 @@ export function checkChoice<T extends string>(option: string, value: T, choices:
   return value;
 }
 
-/** Refuses an option that would be ignored. It is too slow for the operations that are made for each message. */
+/** Refuses an option that would be ignored. It allocates nothing, because calls and publishes use it too. */
 export function checkOptions<T extends object>(options: T, known: readonly (keyof T)[]): void {
   if (typeof options !== 'object') throw invalid(`the options are an object, not a ${typeof options}`);
-  for (const option of Object.keys(options)) checkChoice('an option', option, known.map(String));
+  for (const option in options) checkChoice('an option', option, known as readonly string[]);
 }

@@ -49,6 +49,10 @@ test('a callback, an unknown option and a missing client are named', async (t) =
   for (const [mistake, message] of [
     [() => client.subscribe('a', () => {}), /for await/],
     [() => client.subscribe('a', { queue: 'q' }), /group.*, not queue/],
+    [() => client.publish('a', 1, { ifLast: 7 }), /not ifLast/],
+    [() => client.publishAcked('a', 1, { require_subscribers: true }), /not require_subscribers/],
+    [() => client.call('a', 1, { deadline: 5 }), /not deadline/],
+    [() => client.gather('a', 1, { answer: 1 }), /not answer$/],
     [() => serve(client, 'a', () => {}, { concurency: 1 }), /not concurency/],
     [() => bucket(client, 'a').watch('>', () => {}), /not a function/],
     [() => bucket(client, 'a').create({ history: 5 }), /not history/],

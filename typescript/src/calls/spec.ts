@@ -1,6 +1,6 @@
 // Turns the arguments of a call into what its request needs, and its reply into an error.
 
-import { checkChoice, checkNumber, checkText, checkTopic } from '../check.js';
+import { checkChoice, checkNumber, checkOptions, checkText, checkTopic } from '../check.js';
 import { now } from '../core/alarms.js';
 import type { Connection } from '../core/connection.js';
 import { AppError, type ErrorCode, type Executed, invalid, LARGER_DATA, ProviderLost } from '../errors.js';
@@ -18,6 +18,27 @@ const STICKY = 3;
 const ALL = 4;
 
 const VERSION_HEADER = 'Sinew-Version';
+
+const OPTIONS = [
+  'timeout',
+  'signal',
+  'headers',
+  'idempotent',
+  'patient',
+  'hedged',
+  'fresh',
+  'key',
+  'strategy',
+  'priority',
+  'window',
+  'endless',
+  'idleTimeout',
+  'instance',
+  'version',
+  'parent',
+  'raw',
+  'answers',
+] as const;
 
 /** Everything that is needed to send a call, or to send it again. */
 export interface Spec {
@@ -56,6 +77,8 @@ export function specify(
   streams: number,
   answers?: number,
 ): Spec {
+  checkOptions<CallOptions & { raw?: boolean; answers?: number }>(options, OPTIONS);
+
   const { config } = connection;
   const { instance, key, parent, window } = options;
   const isEndless = options.endless === true && (streams & (ITEMS_IN | ITEMS_OUT)) !== 0 && answers === undefined;

@@ -1,4 +1,4 @@
-import { checkNumber, checkTimeout, checkTopic, MAX_U32 } from '../check.js';
+import { checkNumber, checkOptions, checkTimeout, checkTopic, MAX_U32 } from '../check.js';
 import { nothing, onAbort } from '../core/abort.js';
 import { type Cancel, now } from '../core/alarms.js';
 import { stamp } from '../core/clock.js';
@@ -24,6 +24,8 @@ const GRACE = 5000;
 
 /** A message with a longer time to live never expires: 200 years. */
 const MAX_TTL = 200 * 365 * 86_400_000;
+
+const OPTIONS = ['headers', 'id', 'ttl', 'priority', 'retain', 'requireSubscribers', 'timeout', 'signal'] as const;
 
 const QUEUED = Promise.resolve();
 
@@ -346,10 +348,12 @@ function prepare(
   connection: Connection,
   topic: string,
   payload: unknown,
-  options: PublishOptions | undefined,
+  options: (PublishOptions & Timed) | undefined,
   flags: number,
   deadlineMs: number,
 ): Publication {
+  if (options) checkOptions(options, OPTIONS);
+
   const priority = checkNumber('priority', options?.priority ?? 128, 0, 255);
   if (options?.retain && payload === '') throw invalid("retaining '' would delete the value: pass undefined for that");
   if (priority !== 128) flags |= priority < 128 ? LOW : HIGH;
