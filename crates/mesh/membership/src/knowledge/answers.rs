@@ -88,6 +88,26 @@ impl Knowledge {
         nodes
     }
 
+    /// For lists and searches: the [unreachable](Self::unreachable) nodes that may have any service. While this node
+    /// [is cut off](Self::may_lack_values), a lost member may have started one since, whatever it had before.
+    pub fn unlisted(&self, now: Instant) -> Vec<PeerId> {
+        let mut nodes = self.unreachable(None, now);
+        if !self.may_lack_values(now) {
+            return nodes;
+        }
+
+        let lost = self.lost.iter().filter(|(_, loss)| loss.counts);
+        nodes.extend(lost.map(|(node, _)| *node));
+        nodes.sort_unstable();
+        nodes.dedup();
+
+        // No member is declared failed yet, so this node stands for those that it does not hear.
+        if nodes.is_empty() {
+            nodes.push(self.node);
+        }
+        nodes
+    }
+
     /// The nodes that are [arriving](Self::arriving), or are [unreachable](Self::unreachable) and may have the service.
     pub fn unseen(&self, name: &str, now: Instant) -> Vec<PeerId> {
         let mut unseen = self.arriving(now);

@@ -54,7 +54,7 @@ impl Knowledge {
         self.verdict.is_out_of_contact || self.verdict.has_joined_minority
     }
 
-    /// For views of retained values: whether it was paused, is cut off, or would be if the unsteady members were lost.
+    /// For retained values and lists: whether it was paused, is cut off, or would be if the unsteady members were lost.
     pub fn may_lack_values(&self, now: Instant) -> bool {
         let counts = |peer| self.up.get(peer).is_some_and(|contact| contact.counts);
         let unsteady = self.unsteady.members(now).filter(|(peer, _)| counts(peer)).count();

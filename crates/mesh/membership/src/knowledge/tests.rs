@@ -105,6 +105,27 @@ fn a_node_that_is_cut_off_does_not_become_complete_by_waiting_or_by_restarting()
 }
 
 #[test]
+fn the_lists_of_a_node_that_is_cut_off_lack_even_members_that_had_no_services() {
+    let mut node = Node::among(&[daemon(), daemon()], false);
+    node.lose(1, &[]);
+    node.wait(HOURS, &[2]);
+    assert_eq!(node.knowledge.unlisted(node.now), []);
+
+    node.probes.silent = 1;
+    node.wait(1, &[]);
+    assert_eq!(node.knowledge.unlisted(node.now), [id(0)]);
+
+    node.probes.silent = 0;
+    node.lose(2, &[]);
+    node.wait(HOURS, &[]);
+    assert_eq!(node.knowledge.unlisted(node.now), [id(2)]);
+
+    node.knowledge.left(&id(2));
+    node.wait(0, &[]);
+    assert_eq!(node.knowledge.unlisted(node.now), []);
+}
+
+#[test]
 fn a_node_whose_peers_have_left_or_are_forgotten_works_alone() {
     let mut node = Node::among(&[daemon(), daemon()], false);
     node.knowledge.left(&id(1));

@@ -93,7 +93,7 @@ impl DiscoveryState {
 
         let left_out: Vec<_> = self.state.lock().coverage.partial().collect();
         let knowledge = knowledge.borrow();
-        let mut nodes = [late(&knowledge), knowledge.unreachable(None, clock::now()), left_out].concat();
+        let mut nodes = [late(&knowledge), knowledge.unlisted(clock::now()), left_out].concat();
         nodes.sort_unstable();
         nodes.dedup();
         nodes

@@ -83,7 +83,7 @@ impl DiscoveryState {
     fn sources(&self, awaited: &[PeerId]) -> Sources {
         let knowledge = self.knowledge.borrow();
         let now = Instant::now().into_std();
-        let mut skipped: HashSet<_> = knowledge.unreachable(None, now).into_iter().collect();
+        let mut skipped: HashSet<_> = knowledge.unlisted(now).into_iter().collect();
         skipped.extend(knowledge.arriving(now).into_iter().filter(|node| awaited.contains(node)));
         drop(knowledge);
 
