@@ -64,6 +64,7 @@ C = TypeVar("C", bound="_hooks.CallHook")
 # The variable with the address of the node that the fixture `sinew_client` has started.
 TEST_SERVER = "_SINEW_TEST_SERVER"
 
+_ONE_RESULT = "idle_timeout is for a stream of answers: limit a call with one result by its timeout"
 _UNSENT = "%s: an item was taken from the source and not sent; send with open() to keep such items"
 
 _DEFAULTS = {"close_timeout": 5.0, "send_timeout": 20.0}
@@ -247,7 +248,7 @@ class Client(Closing):
         if self._call_hooks:
             async with self._calling(name, options) as hooked:
                 return await self._call(name, argument, result, hooked, asks_subscribers=False)
-        if result is bytes:
+        if result is bytes and "idle_timeout" not in options:
             body, marked = _codec.pack(argument, traced(options, MAX_CALL_HEADER_BYTES))
             call = _native.call(self._native, name, body, marked, False, False)
             return (await self._run(call))[0]  # type: ignore[no-any-return]
@@ -281,6 +282,8 @@ class Client(Closing):
     async def _call(
         self, name: str, argument: object, kind: Kind[Result], options: Mapping[str, Any], asks_subscribers: bool
     ) -> Result:
+        if options.get("idle_timeout") is not None:
+            raise InvalidArgument(_ONE_RESULT)
         decode = _reader(kind)
         call = _native.call(self._native, name, *_codec.pack(argument, options), asks_subscribers, decode is None)
         result: Any = _read(decode, *await self._run(call))
@@ -399,10 +402,11 @@ class Client(Closing):
         **options: Unpack[_options.CallOptions],
     ) -> Result:
         """Sends items, and returns the one result."""
+        if options.get("idle_timeout") is not None:
+            raise InvalidArgument(_ONE_RESULT)
         decode = _reader(result)
         async with self._calling(name, options) as hooked:
-            # The provider is rightly silent until it has read all items.
-            async for answer in self._exchange(name, items, {**hooked, "idle_timeout": None}, True, decode is None):
+            async for answer in self._exchange(name, items, hooked, True, decode is None):
                 last = answer
             value: Result = _read(decode, *last)
         return value
@@ -664,12 +668,19 @@ class Client(Closing):
         session.is_closed = True
         for offer in list(session.offers):
             offer._abandon()
+        unconfirmed = None
         try:
             await self._run(self._native.close())
+        except TimedOut as error:
+            unconfirmed = error
         finally:
             _session.sessions.discard(session)
             if self._node is not None:
                 await self._node._stop(session.style)
+
+        # A certain loss says more than a missing confirmation, and the caller reports it.
+        if unconfirmed is not None and not (self._node is not None and self._node._stranded):
+            raise unconfirmed
 
     async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
         try:

@@ -249,7 +249,7 @@ class Handler:
 
     async def _send_all(self, call: _native.Call, items: Any, style: Style) -> None:
         if not call.wants_items():
-            raise AppError(_BAD_ARGUMENT, f"{self._name} answers with a stream: call it with call_stream")
+            raise AppError(_BAD_ARGUMENT, f"{self._name} answers with a stream: use call_stream or callStream")
         if isinstance(items, abc.AsyncGenerator):
             async with contextlib.aclosing(items):
                 async for item in items:

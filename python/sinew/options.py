@@ -11,7 +11,7 @@ from os import PathLike
 from typing import Literal, TypeAlias, TypedDict
 
 from ._request import Request
-from .records import Instance
+from .records import AnsweredBy, Instance
 
 Time: TypeAlias = float | timedelta
 """Seconds, or a timedelta."""
@@ -181,8 +181,8 @@ class CallOptions(TypedDict, total=False):
     """The most bytes of answers in transit or unread."""
     endless: bool
     """For calls with a stream: the timeout covers only the opening. The provider must allow it."""
-    instance: Instance | None
-    """Calls only this result of `lookup`."""
+    instance: Instance | AnsweredBy | None
+    """Calls only this instance: a result of `lookup`, or the `answered_by` of an earlier call."""
     version: str | None
     """Calls only providers of this version, or fails."""
     parent: Request | None

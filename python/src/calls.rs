@@ -66,14 +66,15 @@ fn parent(call: CallBuilder, given: &Bound<'_, PyAny>) -> PyResult<CallBuilder> 
 }
 
 fn instance(given: &Bound<'_, PyAny>) -> PyResult<ServiceInstance> {
-    let id = |field: &str| -> PyResult<PeerId> {
-        let text = given.getattr(field).and_then(|text| text.extract::<String>());
-        text.ok().and_then(|text| text.parse().ok()).map_or_else(|| one_of("a result of `lookup`"), Ok)
+    let text = given.getattr("provider").and_then(|text| text.extract::<String>());
+    let Some(provider) = text.ok().and_then(|text| text.parse::<PeerId>().ok()) else {
+        return one_of("a result of `lookup`, or the `answered_by` of a reply");
     };
 
+    // A call needs only the provider and the number.
     Ok(ServiceInstance {
-        node: id("node")?,
-        provider: id("provider")?,
+        node: provider,
+        provider,
         instance: given.getattr("instance")?.extract()?,
         name: String::new(),
         metadata: Vec::new(),

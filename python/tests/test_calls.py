@@ -164,7 +164,7 @@ async def test_streams_in_each_direction(client):
     assert await client.upload("total", count(100), result=int) == 4950
     assert await client.call("total", 7, result=int) == 7
     assert [n async for n in client.exchange("double", range(3), result=int)] == [0, 2, 4]
-    with pytest.raises(sinew.AppError, match="call_stream"):
+    with pytest.raises(sinew.AppError, match="call_stream or callStream"):
         await client.call("count", 3)
 
 

@@ -73,6 +73,23 @@ async def test_silence_ends_a_stream_before_its_deadline(client: sinew.Client) -
     assert caught.value.executed == "maybe"
 
 
+async def test_a_call_with_one_result_refuses_a_limit_on_silence(client: sinew.Client) -> None:
+    for call in client.call, client.request, client.upload:
+        with pytest.raises(sinew.InvalidArgument, match="idle_timeout is for a stream"):
+            await call("any", [1], idle_timeout=1)
+
+
+async def test_the_instance_that_has_answered_can_be_called_again(
+    client: sinew.Client, sinew_client: sinew.blocking.Client
+) -> None:
+    await client.serve("who", lambda: "first")
+    sinew_client.serve("who", lambda: "second")
+
+    reply = await client.call("who", result=sinew.Reply)
+    for _ in range(8):
+        assert await client.call("who", result=str, instance=reply.answered_by) == reply.text
+
+
 def test_a_stream_names_its_provider_and_then_its_loss(hub: sinew.blocking.Client, start: Any) -> None:
     worker = start(*program("""
         def tokens():

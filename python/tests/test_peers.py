@@ -3,6 +3,7 @@
 import signal
 import threading
 
+import pytest
 from conftest import PATIENCE, pause, program, wait_until
 
 import sinew
@@ -88,6 +89,13 @@ def test_a_script_that_cannot_reach_its_realm_starts_and_learns_what_was_lost(me
     with sinew.blocking.embedded(mesh="127.0.0.1:0", **options) as client:
         assert not client.publish_acked("news", "x").complete
         assert client.shutdown().discarded == 1
+
+
+def test_a_certain_loss_is_reported_instead_of_the_silence_of_the_store(meeting_point: str) -> None:
+    options = {"bootstrap": meeting_point, "connect_timeout": 0.5, "close_timeout": 0.5}
+    client = sinew.blocking.embedded(mesh="127.0.0.1:0", settings={"store.expected": True}, **options)
+    with pytest.raises(sinew.ConnectError, match="has not reached its realm"), client:
+        client.publish("news", "x")
 
 
 def test_a_retained_value_that_no_node_has_confirmed_counts_as_discarded(start, meeting_point):

@@ -77,15 +77,16 @@ impl Client {
             shared.stopped.cancel();
             shared.done.cancelled().await;
         }
-        flushed.unwrap_or(Err(if awaits_store {
-            FlushError::Unconfirmed(limit)
-        } else {
-            FlushError::Timeout(limit)
-        }))?;
+        let late = if awaits_store { FlushError::Unconfirmed(limit) } else { FlushError::Timeout(limit) };
+        let flushed = flushed.unwrap_or(Err(late));
 
-        match shared.config.stranded.as_ref().map_or(0, |count| count.0()) {
-            0 => Ok(()),
-            stranded => Err(FlushError::Stranded(stranded)),
+        // A certain loss says more than a missing confirmation.
+        let stranded = shared.config.stranded.as_ref().map_or(0, |count| count.0());
+        match flushed {
+            Ok(()) | Err(FlushError::Unconfirmed(_) | FlushError::Timeout(_)) if stranded > 0 => {
+                Err(FlushError::Stranded(stranded))
+            }
+            flushed => flushed,
         }
     }
 }

@@ -83,6 +83,7 @@ export function specify(
   const { instance, key, parent, window } = options;
   const isEndless = options.endless === true && (streams & (ITEMS_IN | ITEMS_OUT)) !== 0 && answers === undefined;
   if (instance && answers !== undefined) throw invalid('a call to all providers cannot name an instance');
+  if (options.idleTimeout !== undefined && !(streams & ITEMS_OUT)) throw invalid('idleTimeout is for streams');
 
   const chosen = STRATEGIES.indexOf(checkChoice('strategy', options.strategy ?? 'balanced', STRATEGIES));
   const hasOwnTimeout = !parent || options.timeout !== undefined || parent.timeLeft === Infinity;
