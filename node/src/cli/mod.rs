@@ -363,7 +363,7 @@ mod tests {
                     ("serve", "weight") => "serve-weight",
                     ("serve", "cache-shared") => "serve-cache-shared",
                     // The tests in `variables` check these, whose names have the whole path of the command.
-                    ("sub" | "ls" | "load" | "info" | "export" | "history" | "get", "stale")
+                    ("sub" | "ls" | "load" | "info" | "export" | "history" | "get" | "openapi" | "find", "stale")
                     | (_, "revive")
                     | ("call" | "req", "for-version") => {
                         continue;

@@ -81,7 +81,7 @@ async fn a_broken_sinew_invite_stops_a_new_node_and_no_other_command() -> Result
 
     user.expect("SINEW_INVITE=missing.join sinew up --data-dir new", 2, "cannot be read").await?;
     user.expect("SINEW_INVITE=empty.join sinew up --data-dir new", 2, "not a join file").await?;
-    user.ok("SINEW_INVITE=missing.join sinew realm join secrets/join").await.map(drop)
+    user.ok("SINEW_INVITE=missing.join sinew realm join secrets/join --data-dir new").await.map(drop)
 }
 
 #[tokio::test]
@@ -134,7 +134,7 @@ async fn a_join_file_may_be_saved_as_utf16() -> Result<()> {
 }
 
 #[tokio::test]
-async fn the_warning_says_what_is_wrong_with_sinew_invite() -> Result<()> {
+async fn the_message_says_what_is_wrong_with_sinew_invite() -> Result<()> {
     let user = with_realm().await?;
     let text = std::fs::read_to_string(user.path("secrets/join"))?;
     let secret = text.lines().next().unwrap();
@@ -149,11 +149,13 @@ async fn the_warning_says_what_is_wrong_with_sinew_invite() -> Result<()> {
         ("missing.join", "No such file"),
         (&"a".repeat(50), "nor the path of a file that exists"),
         ("notes.txt", "not a join file"),
-        (&for_clients, "an invite for clients"),
     ] {
-        let (is_taken, warnings) = invite_of(&user, value, "").await?;
-        ensure!(!is_taken && warnings.contains(reason) && !warnings.contains(&secret[10..30]), "{reason}: {warnings}");
+        let error = invite_of(&user, value, "").await.expect_err("is refused").to_string();
+        ensure!(error.contains(reason) && !error.contains(&secret[10..30]), "{reason}: {error}");
     }
+
+    let (is_taken, warning) = invite_of(&user, &for_clients, "").await?;
+    ensure!(!is_taken && warning.contains("an invite for clients") && !warning.contains(&secret[10..30]), "{warning}");
     Ok(())
 }
 
