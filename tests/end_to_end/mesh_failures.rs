@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use futures::future::try_join_all;
-use sinew_tests::{Cluster, Flow, Listener, Node, aim, join, matches, publish};
+use sinew_tests::{Cluster, Flow, Listener, Node, aim, join, matches, publish, soon};
 
 /// How long the interest of a node that died may be believed in.
 const GONE: Duration = Duration::from_secs(10);
@@ -131,7 +131,13 @@ async fn a_subscriber_of_a_killed_node_hears_again_when_it_returns() -> Result<(
     let started = Instant::now();
     let node = node.kill().await?.start().await?;
     join(&[other, &node]).await?;
-    matches(other, "on.it", 1).await?;
+
+    // A report counts the subscriber before it is back, but never as delivered.
+    soon("a delivery", async {
+        while publish(other, "on.it", "?", &[]).await?["delivered"] != 1 {}
+        anyhow::Ok(())
+    })
+    .await??;
     listener.hears("a message after the return", |all| !all.is_empty()).await?;
     aim("the subscriber of a restarted node hears again", started.elapsed(), BACK * 2);
     Ok(())
