@@ -50,7 +50,9 @@ fn runtime() -> Runtime {
 
 /// A node with a store, a meeting port and listeners for the other protocols.
 fn settings(dir: &Path) -> Settings {
-    let port = TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).expect("a port is free").port();
+    // The system gives out no port this low. If another test got the port, the node would wait to meet its holder.
+    let is_free = |port: &u16| TcpListener::bind(("127.0.0.1", *port)).is_ok();
+    let port = std::iter::repeat_with(|| rand::random_range(15_000..20_000)).find(is_free).expect("never ends");
     let listeners = ["nats://127.0.0.1:0", "mqtt://127.0.0.1:0", "http://127.0.0.1:0"];
 
     let mut settings = Settings::embedded(&format!("lifetime-{}", rand::random::<u64>()));
