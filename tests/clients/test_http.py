@@ -3,13 +3,15 @@
 import asyncio
 import http.client
 import json
+import socket
 import subprocess
 import time
+import urllib.parse
 
 import pytest
 
 from nats_support import after_opening, connect, curl, curl_subscribe, json_lines, serve, settle, upper
-from nodes import HERE, SINEW, environment, sinew, wait_until
+from nodes import HERE, PATIENCE, SINEW, environment, sinew, wait_until
 
 
 async def test_curl_publishes_and_subscribes_across_nodes(mesh, name):
@@ -22,6 +24,28 @@ async def test_curl_publishes_and_subscribes_across_nodes(mesh, name):
     assert (text["topic"], text["payload"], text["id"]) == (f"{name}.küche", "21.5", "1")
     assert text["headers"] == {"Content-Type": "application/json", "unit": "°C"}
     assert binary["payload_b64"] == "/wA="
+
+
+def test_a_client_that_closes_its_sending_side_is_answered(mesh, name):
+    def send(request):
+        url = urllib.parse.urlsplit(mesh[0].url("http"))
+        with socket.create_connection((url.hostname, url.port), PATIENCE) as connection:
+            connection.sendall(request.encode())
+            connection.shutdown(socket.SHUT_WR)
+            return connection.makefile("rb").read()
+
+    post = f"POST /pub/{name}?retain HTTP/1.1\r\nHost: localhost\r\n"
+    get = f"GET /last/{name} HTTP/1.1\r\nHost: localhost\r\n\r\n"
+    for value in "abcdefgh":
+        assert send(f"{post}Content-Length: 1\r\n\r\n{value}").startswith(b"HTTP/1.1 200")
+        assert send(get).endswith(f"\r\n\r\n{value}".encode())
+
+    # A body that is cut short is not published.
+    chunked = f"{post}Transfer-Encoding: chunked\r\n\r\n1\r\nx\r\n"
+    for cut in [f"{post}Content-Length: 2\r\n\r\nx", chunked]:
+        assert send(cut).startswith(b"HTTP/1.1 400")
+    assert send(get).endswith(b"h")
+    assert send(f"{chunked}0\r\n\r\n{get}").endswith(b"\r\n\r\nx")
 
 
 def test_a_retained_value_is_set_read_and_cleared(mesh, name):

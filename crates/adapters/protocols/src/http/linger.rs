@@ -6,14 +6,15 @@
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use sinew_link::ByteStream;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
+
+use super::input::Input;
 
 /// How long input is discarded at most, and how long a pause in it may be.
 const LINGER: Duration = Duration::from_secs(30);
@@ -22,20 +23,20 @@ const SILENCE: Duration = Duration::from_secs(2);
 /// Returns a stream for hyper, and the means to get it back afterwards.
 pub(super) fn lend(stream: Box<dyn ByteStream>) -> (Lent, Linger) {
     let (back, returned) = oneshot::channel();
-    (Lent { stream, back: Some(back) }, Linger { returned, has_body: Arc::default() })
+    let input = Arc::<Input>::default();
+    (Lent { stream, back: Some(back), input: Arc::clone(&input) }, Linger { returned, input })
 }
 
 pub(super) struct Linger {
     returned: oneshot::Receiver<Box<dyn ByteStream>>,
-    /// Whether the last request has a body that may be unread.
-    pub(super) has_body: Arc<AtomicBool>,
+    input: Arc<Input>,
 }
 
 impl Linger {
     /// Call it when hyper is done. It leaves a stream alone that has become a WebSocket.
     pub(super) async fn discard_input(mut self) {
         let Ok(mut stream) = self.returned.try_recv() else { return };
-        if !self.has_body.load(Ordering::Relaxed) {
+        if !self.input.has_body() {
             return;
         }
 
@@ -48,6 +49,7 @@ impl Linger {
 pub(super) struct Lent {
     stream: Box<dyn ByteStream>,
     back: Option<oneshot::Sender<Box<dyn ByteStream>>>,
+    pub(super) input: Arc<Input>,
 }
 
 impl Drop for Lent {
@@ -60,7 +62,10 @@ impl Drop for Lent {
 
 impl AsyncRead for Lent {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_read(cx, buffer)
+        let room = buffer.remaining();
+        let result = ready!(Pin::new(&mut self.stream).poll_read(cx, buffer));
+        let has_ended = room > 0 && buffer.remaining() == room;
+        if has_ended && self.input.hide_end() { Poll::Pending } else { Poll::Ready(result) }
     }
 }
 
@@ -82,7 +87,9 @@ impl AsyncWrite for Lent {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx)
+        let result = ready!(Pin::new(&mut self.stream).poll_flush(cx));
+        self.input.flushed(cx.waker());
+        Poll::Ready(result)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

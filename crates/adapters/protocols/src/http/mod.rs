@@ -13,6 +13,7 @@ mod exchange;
 mod executed;
 mod health;
 mod hoist;
+mod input;
 mod keep_alive;
 mod linger;
 mod login;
@@ -34,9 +35,8 @@ mod upgrade;
 use std::convert::Infallible;
 use std::future::poll_fn;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
-use axum::body::{Body, HttpBody};
+use axum::body::HttpBody;
 use axum::extract::Request;
 use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -109,7 +109,7 @@ impl HttpServer {
         *client.expected.lock() = expected;
 
         let (stream, linger) = lend(stream);
-        let serving = self.serve_requests(stream, Arc::clone(&client), Arc::clone(&linger.has_body));
+        let serving = self.serve_requests(stream, Arc::clone(&client));
         if let Some(Err(error)) = context.abort.run_until_cancelled(serving).await {
             debug!(protocol = "http", remote = %remote.address, %error, "connection failed");
         }
@@ -127,13 +127,17 @@ impl HttpServer {
         self: &Arc<Self>,
         stream: Lent,
         client: Arc<HttpClient>,
-        has_body: Arc<AtomicBool>,
     ) -> BoxFuture<'static, hyper::Result<()>> {
-        let (server, watched) = (Arc::clone(self), Arc::clone(&client));
+        let (server, watched, input) = (Arc::clone(self), Arc::clone(&client), Arc::clone(&stream.input));
         let service = service_fn(move |request: Request<Incoming>| {
-            has_body.store(!request.body().is_end_stream(), Ordering::Relaxed);
-            let (server, client) = (Arc::clone(&server), Arc::clone(&client));
-            async move { Ok::<_, Infallible>(server.respond(&client, request.map(Body::new)).await) }.boxed()
+            let request = input.begin(request);
+            let (server, client, input) = (Arc::clone(&server), Arc::clone(&client), Arc::clone(&input));
+            async move {
+                let response = server.respond(&client, request).await;
+                input.answered();
+                Ok::<_, Infallible>(response)
+            }
+            .boxed()
         });
         let mut builder = http1::Builder::new();
         builder.timer(TokioTimer::new()).header_read_timeout(self.context.limits.idle_timeout).max_buf_size(MAX_BUFFER);
