@@ -6,7 +6,7 @@ import { test } from 'node:test';
 import openapiTS, { astToString } from 'openapi-typescript';
 import { announce, serve } from 'sinew';
 import ts from 'typescript';
-import { Node, open, path } from './nodes.js';
+import { Node, open, path, range } from './nodes.js';
 
 const node = await new Node().start();
 
@@ -51,6 +51,19 @@ test('the types of the exported document reject a wrong argument', async (t) => 
   assert.match(errorsOf('const order: Order = { gift: true };').join(), /'lines' is missing/);
 });
 
+test('a schema that is too deep costs only its own procedure the types', async (t) => {
+  const provider = open(t, node);
+  for (const levels of [2, 125, 150]) {
+    const result = range(levels - 1).reduce((items) => ({ items }), { type: 'integer' });
+    await serve(provider, `deep.${levels}`, () => 1, { schema: { result } });
+  }
+
+  const { paths, components } = JSON.parse(await node.sinew('svc', 'openapi'));
+  assert.ok(paths['/req/deep.2'] && paths['/req/deep.125'] && paths['/req/deep.150']);
+  assert.deepEqual(components.schemas['deep.2.result'], { items: { type: 'integer' } });
+  assert.deepEqual(components.schemas['deep.125.result'], {});
+});
+
 test('an HTTP client calls a version, reads the schemas, and gets JSON as JSON', async (t) => {
   for (const version of ['1', '2']) {
     await serve(open(t, node), 'price', () => ({ version }), { version, schema: { result: { title: version } } });
@@ -69,8 +82,11 @@ test('an HTTP client calls a version, reads the schemas, and gets JSON as JSON',
   const typeOf = async (...args) => (await call(...args)).headers.get('content-type');
   assert.equal(await typeOf('price', 'application/json'), 'application/json');
   assert.equal(await typeOf('price?fresh', 'application/json'), 'application/json');
-  assert.match(await typeOf('price'), /^text\/plain/);
-  assert.match(await typeOf('text', 'application/json'), /^text\/plain/);
+  assert.equal(await typeOf('price'), 'application/json');
+  assert.match(await typeOf('text'), /^text\/plain/);
+  assert.equal(await (await call('text')).text(), '42');
+  assert.equal(await typeOf('text', 'application/json'), 'application/json');
+  assert.equal(await (await call('text', 'application/json')).json(), '42');
 
   const { schemas } = await (await fetch(`${node.http}/services/price?schemas`)).json();
   assert.deepEqual(

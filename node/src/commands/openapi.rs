@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use futures::{StreamExt, stream};
-use serde_json::json;
+use serde_json::{Value, json};
 use sinew_client::{CallError, Client, Refusal, Schema, ServiceInstance};
 use sinew_protocols::{DescribedProcedure, openapi_with};
 
@@ -22,6 +22,9 @@ const CONCURRENCY: usize = 16;
 
 /// How many instances of a version may fail to answer before the version counts as unknown.
 const MAX_FAILURES: usize = 3;
+
+/// The most levels of JSON in a schema. A deeper one would make the whole document too deep for many parsers.
+const MAX_DEPTH: usize = 64;
 
 /// Prints the document even if it lacks a procedure, and then fails.
 pub(super) async fn run(client: &Client, accepts_stale: bool, common: &Common, output: Output) -> Result<Code> {
@@ -83,7 +86,7 @@ async fn describe(
     instances.iter().for_each(|one| versions.entry(one.version()).or_default().push(one));
     let mut schemas = Vec::<Schema>::new();
     for instances in versions.values() {
-        schemas.extend(schema_of(client, instances, limit).await?);
+        schemas.extend(schema_of(client, instances, limit, output).await?);
     }
 
     if schemas.iter().any(|schema| schema.input_item.is_some()) {
@@ -91,13 +94,34 @@ async fn describe(
         return Ok(None);
     }
     let about = instances.iter().map(|one| sinew_search::about(&one.metadata)).find(|about| !about.is_empty());
-    let schemas: Vec<_> = schemas.iter().map(|schema| json!(schema)).collect();
+    let mut schemas: Vec<_> = schemas.iter().map(|schema| json!(schema)).collect();
+    for (part, schema) in schemas.iter_mut().filter_map(Value::as_object_mut).flatten() {
+        if depth(schema) > MAX_DEPTH {
+            output.say(clean(&format!("the {part} of {name} has no type, as its schema has over {MAX_DEPTH} levels")));
+            *schema = json!({});
+        }
+    }
+
     let procedure = DescribedProcedure { name: name.to_owned(), about: about.unwrap_or_default().to_owned(), schemas };
     Ok(Some(procedure).filter(|procedure| !procedure.schemas.is_empty()))
 }
 
+/// The parser that has read the value bounds the recursion.
+fn depth(value: &Value) -> usize {
+    match value {
+        Value::Array(items) => 1 + items.iter().map(depth).max().unwrap_or(0),
+        Value::Object(fields) => 1 + fields.values().map(depth).max().unwrap_or(0),
+        _ => 0,
+    }
+}
+
 /// Asks instances of one version until one answers. `None` if they serve no calls.
-async fn schema_of(client: &Client, instances: &[&ServiceInstance], limit: Duration) -> Result<Option<Schema>> {
+async fn schema_of(
+    client: &Client,
+    instances: &[&ServiceInstance],
+    limit: Duration,
+    output: Output,
+) -> Result<Option<Schema>> {
     let (mut failures, mut without_schema) = (Vec::new(), None);
     for instance in instances {
         match client.describe(instance, limit).await {
@@ -105,6 +129,10 @@ async fn schema_of(client: &Client, instances: &[&ServiceInstance], limit: Durat
             Err(CallError::NoProvider { .. }) => {}
             // Its SDK cannot describe it, or it is behind an uplink.
             Err(CallError::Refused(Refusal::Unavailable(_))) => without_schema = Some(Schema::default()),
+            Err(CallError::Decode(reason)) => {
+                output.say(clean(&format!("{} has no types, as its schema cannot be read: {reason}", instance.name)));
+                return Ok(Some(Schema::default()));
+            }
             Err(error) if failures.len() + 1 == MAX_FAILURES => bail!(error),
             Err(error) => failures.push(error),
         }

@@ -85,7 +85,7 @@ fn options<'a>(parameters: &'a Parameters, session: &ClientSession) -> Result<Un
 
 /// The headers and the argument of the call. The parameter `version` becomes a header.
 async fn read(request: Request, parameters: &Parameters, context: &Context) -> Result<(BytesMut, Bytes), HttpError> {
-    let (mut headers, payload) = message::read(request, parameters, context).await?;
+    let (mut headers, payload) = message::read_argument(request, parameters, context).await?;
     let Some(version) = parameters.text("version") else { return Ok((headers, payload)) };
 
     if !matches!(requested_version(Headers::decode(&headers).unwrap_or_default()), Ok(None)) {
@@ -110,13 +110,7 @@ pub(super) async fn call(session: &mut ClientSession, asked: Asked) -> Result<Re
     let calling = session.caller().call_with(&name, &options, &payload);
     Ok(tokio::select! {
         biased;
-        reply = calling => {
-            let mut response = response(&name, &reply, options.headers, session);
-            if wants_json && reply.status == Status::Ok {
-                message::label_json(&mut response, Headers::decode(&reply.headers).unwrap_or_default(), &reply.body);
-            }
-            response
-        }
+        reply = calling => response(&name, &reply, options.headers, wants_json, session),
         reason = ended(session) => Executed::Maybe.mark(HttpError::from(reason)),
     })
 }
@@ -140,7 +134,7 @@ pub(super) async fn stream(mut session: ClientSession, asked: Asked) -> Result<R
     let mut feed = Answers { name, session, events, answers, is_gathered: options.strategy == Strategy::All };
     match first {
         Ok(Err(reply)) if reply.status != Status::Ok => {
-            return Ok(response(&feed.name, &reply, options.headers, &feed.session));
+            return Ok(response(&feed.name, &reply, options.headers, false, &feed.session));
         }
         Ok(answer) => feed.put(answer),
         Err(_) => feed.events.beat(),
@@ -158,12 +152,13 @@ async fn ended(session: &mut ClientSession) -> Refusal {
 }
 
 /// `asked` are the headers of the request.
-fn response(name: &str, reply: &UnaryReply, asked: Headers<'_>, session: &ClientSession) -> Response {
+fn response(name: &str, reply: &UnaryReply, asked: Headers<'_>, wants_json: bool, session: &ClientSession) -> Response {
     let mut response = match node_error(&with_version(name, asked), reply) {
         Some(error) => error.into_response(),
         None => {
             let (headers, body) = reply_message(reply, asked);
-            message::response(Headers::decode(&headers).unwrap_or_default(), &body, session.context())
+            let wants_json = wants_json && reply.status == Status::Ok;
+            message::reply(Headers::decode(&headers).unwrap_or_default(), &body, wants_json, session.context())
         }
     };
 

@@ -117,7 +117,7 @@ pub(super) async fn request(session: &mut ClientSession, asked: Asked) -> Result
     let Asked { name, parameters, request, .. } = asked;
     let (name, limit) = (name.as_str(), parameters.timeout(session.context())?);
     let wants_json = message::wants_json(&request);
-    let (headers, payload) = message::read(request, &parameters, session.context()).await?;
+    let (headers, payload) = message::read_argument(request, &parameters, session.context()).await?;
     let (inbox, now) = (format!("_INBOX.{:032x}", rand::random::<u128>()), Instant::now());
     session.requests().report_no_responders = true;
     session.requests().timeout = limit;
@@ -156,11 +156,9 @@ pub(super) async fn request(session: &mut ClientSession, asked: Asked) -> Result
         let executed = if last_call.is_some() { by_service } else { Executed::No };
         return Ok(executed.mark(HttpError(StatusCode::FORBIDDEN, String::from_utf8_lossy(payload).into_owned())));
     }
-    let mut response = message::response(headers, payload, session.context());
-    if wants_json {
-        message::label_json(&mut response, headers, payload);
-    }
-    if find_header(headers, SERVICE_ERROR_CODE).is_some() {
+    let has_failed = find_header(headers, SERVICE_ERROR_CODE).is_some();
+    let mut response = message::reply(headers, payload, wants_json && !has_failed, session.context());
+    if has_failed {
         *response.status_mut() = StatusCode::BAD_GATEWAY;
     }
     Ok(if is_from_node { by_service } else { Executed::Yes }.mark(response))

@@ -74,6 +74,8 @@ impl Moves {
 
         keywords.retain(|keyword, value| match keyword.as_str() {
             "$schema" | "$id" => false,
+            // Generators name a class after its title, and drop all others with that title. A component's name is unique.
+            "title" => false,
             // openapi-typescript takes a field with a default for one that is always present, and would demand it.
             "default" => self.role == Role::Result,
             "$ref" => self.redirect(value),

@@ -9,6 +9,7 @@ use axum::response::Response;
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt;
 use hyper::body::Body as _;
+use serde_json::Value;
 use sinew_access::Permit;
 use sinew_core::header_text;
 use sinew_core::session::{CONTENT_TYPE, CORRELATION_ID};
@@ -121,17 +122,57 @@ pub(super) async fn read_body(mut body: Body, context: &Context) -> Result<Bytes
 
 /// Whether the client's first choice is JSON. Generated clients choose their parser by the type of the response.
 pub(super) fn wants_json(request: &Request) -> bool {
-    request.headers().get(header::ACCEPT).is_some_and(|accepted| accepted.as_bytes().starts_with(JSON.as_bytes()))
+    request.headers().get(header::ACCEPT).is_some_and(names_json)
 }
 
-/// Gives the response to such a client the type of JSON, if the payload is JSON and its sender has named no other type.
-pub(super) fn label_json(response: &mut Response, headers: Headers<'_>, payload: &[u8]) {
-    if !headers.iter().any(|(key, _)| key.eq_ignore_ascii_case(CONTENT_TYPE))
-        && !matches!(Mark::of(headers), Some(Mark::Text | Mark::Bytes))
-        && serde_json::from_slice::<serde::de::IgnoredAny>(payload).is_ok()
-    {
-        response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(JSON));
+/// As [`read`], for the argument of a call. A JSON string or `null` gets its mark, or it would arrive as text.
+pub(super) async fn read_argument(
+    request: Request,
+    parameters: &Parameters,
+    context: &Context,
+) -> Result<(BytesMut, Bytes), HttpError> {
+    let is_typed = request.headers().get(header::CONTENT_TYPE).is_some_and(names_json);
+    let (mut headers, payload) = read(request, parameters, context).await?;
+
+    // httpx sends no body for `null`.
+    let is_ambiguous = is_typed && (payload.is_empty() || Mark::for_json(&payload).is_some() && is_json(&payload));
+    if is_ambiguous && Mark::of(Headers::decode(&headers).unwrap_or_default()).is_none() {
+        let (key, value) = Mark::Json.header();
+        encode_header(key, value.as_bytes(), &mut headers)
+            .map_err(|_| context.over_limit(Limit::HeaderBytes, context.limits.message.headers))?;
     }
+    Ok((headers, payload))
+}
+
+fn names_json(media_types: &HeaderValue) -> bool {
+    media_types.as_bytes().starts_with(JSON.as_bytes())
+}
+
+fn is_json(payload: &[u8]) -> bool {
+    serde_json::from_slice::<serde::de::IgnoredAny>(payload).is_ok()
+}
+
+/// The response for the reply to a call. Unless its sender has named a type, JSON is labelled as JSON, and text becomes a
+/// JSON string if the client `wants_json`.
+pub(super) fn reply(headers: Headers<'_>, payload: &[u8], wants_json: bool, context: &Context) -> Response {
+    let mark = Mark::of(headers);
+    if mark == Some(Mark::Bytes) || headers.iter().any(|(key, _)| key.eq_ignore_ascii_case(CONTENT_TYPE)) {
+        return response(headers, payload, context);
+    }
+
+    // Without the mark of a text, an empty payload stands for no value.
+    let is_text = mark == Some(Mark::Text) || !payload.is_empty() && !is_json(payload);
+    let mut labelled = match std::str::from_utf8(payload) {
+        Ok(text) if is_text && wants_json => {
+            let mut quoted = response(headers, Value::from(text).to_string().as_bytes(), context);
+            quoted.headers_mut().remove(format!("{PREFIX}{}", Mark::Text.header().0));
+            quoted
+        }
+        Ok(text) if !is_text && !text.is_empty() => response(headers, payload, context),
+        _ => return response(headers, payload, context),
+    };
+    labelled.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(JSON));
+    labelled
 }
 
 /// Leaves out the headers whose keys HTTP does not allow.

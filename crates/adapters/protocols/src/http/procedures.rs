@@ -50,12 +50,13 @@ impl DescribedProcedure {
         }
 
         let error = refer("responses", "CallError");
+        let untyped = if is_streamed { "Answer" } else { "Payload" };
         let mut operation = json!({
             "operationId": format!("call.{}", self.name),
             "summary": if self.about.is_empty() { &self.name } else { &self.about },
             "tags": [self.name.rsplit_once('.').map_or(self.name.as_str(), |(service, _)| service)],
             "parameters": parameters,
-            "responses": { "200": refer("responses", "Answer"), "502": refer("responses", "Failed"), "4XX": error, "5XX": error },
+            "responses": { "200": refer("responses", untyped), "502": refer("responses", "Failed"), "4XX": error, "5XX": error },
         });
 
         match self.content("argument", Role::Argument, components) {
@@ -78,6 +79,8 @@ impl DescribedProcedure {
 
     /// The schema of one part by its media type. Empty for a part without a value, and `None` if its type is unknown.
     ///
+    /// Text is described as a JSON string, which the node converts: generators cannot describe a union of text and JSON.
+    ///
     /// A call may reach any version. So its argument must suit all versions, and its result may come from any.
     fn content(&self, part: &str, role: Role, components: &mut Map<String, Value>) -> Option<Map<String, Value>> {
         let mut distinct = Vec::new();
@@ -89,9 +92,7 @@ impl DescribedProcedure {
             }
         }
 
-        let is_text = |schema: &Value| schema["contentMediaType"] == "text/plain";
-        let as_text = is_text(distinct.first()?);
-        if distinct.iter().any(|schema| is_text(schema) != as_text) {
+        if distinct.is_empty() {
             return None;
         }
         if distinct.iter().all(|schema| schema["type"] == "null") {
@@ -105,8 +106,7 @@ impl DescribedProcedure {
             (_, Role::Argument) => json!({ "allOf": all }),
             (_, Role::Result) => json!({ "anyOf": all }),
         };
-        let media_type = if as_text { "text/plain" } else { "application/json" };
-        Some(Map::from_iter([(media_type.to_owned(), json!({ "schema": schema }))]))
+        Some(Map::from_iter([("application/json".to_owned(), json!({ "schema": schema }))]))
     }
 }
 
@@ -161,14 +161,14 @@ mod tests {
 
         let (_, operation) = described("a", "/req/a", json!([version("number"), {}]));
         assert!(operation["requestBody"]["content"]["application/json"].is_object());
-        assert_eq!(operation["responses"]["200"], refer("responses", "Answer"));
+        assert_eq!(operation["responses"]["200"], refer("responses", "Payload"));
     }
 
     #[test]
-    fn text_nothing_and_streams_are_not_json() {
+    fn text_is_json_but_nothing_and_streams_are_not() {
         let text = json!({ "type": "string", "contentMediaType": "text/plain" });
         let (_, operation) = described("a", "/req/a", json!([{ "argument": text, "result": { "type": "null" } }]));
-        assert!(operation["requestBody"]["content"]["text/plain"].is_object());
+        assert!(operation["requestBody"]["content"]["application/json"].is_object());
         assert_eq!(operation["responses"]["200"].get("content"), None);
 
         let (_, operation) = described("a", "/req/a", json!([{ "output_item": text }]));
