@@ -165,7 +165,10 @@ export class Connection {
   /** The link, if it takes new work now. */
   usableLink(): Link | undefined {
     const { link } = this;
-    return link && !link.isDraining && this.hasRoom(link) ? link : undefined;
+    if (!link || link.isDraining) return undefined;
+
+    // A page that is left cannot wait for an answer.
+    return (link.isTrusted || this.isPageLeaving) && this.hasRoom(link) ? link : undefined;
   }
 
   /** Whether the network keeps up. If it does not, the gates are woken again soon. */
@@ -325,6 +328,9 @@ export class Connection {
         this.alarms.poll(time);
         this.wake();
       },
+      starting: () => {
+        liveness.noticeFreeze();
+      },
       ended: (error) => {
         liveness.stop();
         this.#detach(link, error);
@@ -369,6 +375,7 @@ export class Connection {
     } else if (message?.type === 'Timing') {
       link.clock.handle(message.timing);
     } else if (message) {
+      if (message.type === 'WatchEnded') this.#liveness?.answered(message.request);
       this.#controlHandlers.get(message.type)?.(message, link);
     }
   }

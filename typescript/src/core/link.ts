@@ -24,6 +24,9 @@ export interface LinkHandler {
 
   /** All frames of a WebSocket message have been handled. */
   received?(bytes: number): void;
+
+  /** The first frame of a batch is about to be written. */
+  starting?(): void;
   ended(error: SinewError): void;
 }
 
@@ -39,6 +42,9 @@ export class Link {
 
   /** The node has announced that it shuts down, so new work waits for the next link. */
   isDraining = false;
+
+  /** The program was frozen, and the node has not answered since. */
+  isDoubted = false;
 
   readonly clock = new LinkClock((timing) => {
     this.send({ type: 'Timing', timing });
@@ -89,6 +95,12 @@ export class Link {
 
   get hasEnded(): boolean {
     return this.#hasEnded;
+  }
+
+  /** Whether the node has had no reason to close the link unnoticed. */
+  get isTrusted(): boolean {
+    if (this.#quietTurns < 0) this.handler?.starting?.();
+    return !this.isDoubted;
   }
 
   /** Whether the network keeps up. No event tells when that changes. */
@@ -145,6 +157,7 @@ export class Link {
     if (this.#quietTurns >= 0) return;
     this.#quietTurns = 0;
     void RESOLVED.then(this.#flushIfQuiet);
+    this.handler?.starting?.();
   }
 
   readonly #flushIfQuiet = (): void => {

@@ -1,6 +1,7 @@
 import { SinewError } from '../errors.js';
 import { nothing } from './abort.js';
 import { type Alarms, now } from './alarms.js';
+import { stamp } from './clock.js';
 import type { Link } from './link.js';
 
 /** A timer that is later than this shows that the program was frozen or throttled, and may have unread messages. */
@@ -13,7 +14,10 @@ const MAX_PROBES = 3;
 const HEARTBEAT_BYTES = 16 << 10;
 const HEARTBEAT_INTERVAL = 1000;
 
-/** Ends a link whose node has gone silent. */
+/** The numbers of probes count down from here, and those of watches up from 1. */
+const FIRST_REQUEST = 0xffff_ffff;
+
+/** Ends a link whose node has gone silent, and doubts a link after the program was frozen. */
 export class Liveness {
   readonly #link: Link;
   readonly #alarms: Alarms;
@@ -21,6 +25,10 @@ export class Liveness {
   #stopTimer = nothing;
   #hasHeard = false;
   #probes = 0;
+
+  /** The `stamp()` at which the timer is due, and the number of the probes since the last freeze. */
+  #due = Infinity;
+  #request = FIRST_REQUEST;
 
   /** How much had been queued and transmitted at the last probe. */
   #queued = 0;
@@ -48,10 +56,26 @@ export class Liveness {
 
   /** Asks for a sign of life now, unless a probe is already unanswered. */
   probe(): void {
-    if (this.#hasHeard || this.#probes === 0) this.#ask(1);
+    if (!this.noticeFreeze() && (this.#hasHeard || this.#probes === 0)) this.#ask(1);
+  }
+
+  /** A node closes the link of a silent client, such as a serverless function between two invocations. */
+  noticeFreeze(): boolean {
+    if (stamp() - this.#due <= LATE || (!this.#hasHeard && this.#probes >= MAX_PROBES)) return false;
+
+    this.#request--;
+    this.#link.isDoubted = true;
+    this.#ask(this.#hasHeard ? 1 : this.#probes + 1);
+    return true;
+  }
+
+  /** Any other frame may have lain in the socket since before the node has closed it. */
+  answered(request: number): void {
+    if (request === this.#request) this.#link.isDoubted = false;
   }
 
   stop(): void {
+    this.#due = Infinity;
     this.#stopTimer();
   }
 
@@ -60,31 +84,32 @@ export class Liveness {
     this.#queued = this.#link.sent;
     this.#transmitted = this.#link.transmitted;
 
-    // The node answers this at once, whereas a ping would wait behind blocked publishes.
-    this.#link.send({ type: 'Unwatch', request: 0 });
     this.#wait();
+
+    // The node answers this at once, whereas a ping would wait behind blocked publishes.
+    this.#link.send({ type: 'Unwatch', request: this.#request });
   }
 
   #wait(): void {
-    const due = now() + this.#timeout;
+    this.#due = stamp() + this.#timeout;
     this.#hasHeard = false;
     this.#stopTimer();
-    this.#stopTimer = this.#alarms.at(due, () => {
-      this.#check(now() - due > LATE);
+    this.#stopTimer = this.#alarms.after(this.#timeout, () => {
+      this.#check();
     });
   }
 
-  #check(isLate: boolean): void {
+  #check(): void {
+    if (this.noticeFreeze()) return;
+
     // A probe that waits behind a large upload cannot have been answered.
     const isUploading = this.#transmitted < this.#queued && this.#link.transmitted > this.#transmitted;
 
-    if (this.#hasHeard) {
+    if (this.#hasHeard && !this.#link.isDoubted) {
       this.#probes = 0;
       this.#wait();
-    } else if (this.#probes === 0 || isUploading) {
+    } else if (this.#hasHeard || this.#probes === 0 || isUploading) {
       this.#ask(1);
-    } else if (isLate && this.#probes < MAX_PROBES) {
-      this.#ask(this.#probes + 1);
     } else {
       this.#link.end(new SinewError('connection', `the node has not answered for ${this.#timeout} ms`));
     }

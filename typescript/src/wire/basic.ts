@@ -141,6 +141,7 @@ export const BASIC_MESSAGES = {
     },
   ],
   Lagged: [13, { subscription: u32, missed: u64 }],
+  WatchEnded: [27, { request: u32, refusal: optional(refusal) }],
   Unwatch: [28, { request: u32 }],
   Limit: [31, { limit, allowed: u64 }],
   Resume: [32, { ...subscribe, position: u64 }],

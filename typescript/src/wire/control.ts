@@ -44,7 +44,6 @@ export const control = choice({
   ServicePage: [24, { request: u32, services: list(struct({ name: text, instances: u32, nodes: u32 })), more: bool }],
   WatchServices: [25, { request: u32, prefix: text }],
   ServiceChanged: [26, { request: u32, name: text, instances: u32 }],
-  WatchEnded: [27, { request: u32, refusal: optional(refusal) }],
   Serve: [29, { ...announce, concurrency: u32, idempotent: bool, cache: optional(cache) }],
   ServeHealth: [30, { lease: u32, health: named(HEALTHS) }],
   FindServices: [36, { request: u32, question: text, waitMs: u32 }],
