@@ -38,7 +38,10 @@ test('a stream that stays silent is cancelled, even before its first item', asyn
   await assert.rejects(all(caller.gather('stalls', 0, { idleTimeout: 50, timeout: 60_000 })), silent);
   await until(() => signals.length > 0 && signals.every((signal) => signal.aborted));
   assert.throws(() => caller.callStream('stalls', 0, { idleTimeout: 0 }), { code: 'invalid-argument' });
-  await assert.rejects(caller.call('stalls', 0, { idleTimeout: 50 }), { code: 'invalid-argument', message: /idleTimeout/ });
+  await assert.rejects(caller.call('stalls', 0, { idleTimeout: 50 }), {
+    code: 'invalid-argument',
+    message: /idleTimeout/,
+  });
 });
 
 test('silence counts only while the program waits, and anew after each item', async (t) => {
