@@ -2,7 +2,7 @@ import js from '@eslint/js';
 import typescript from 'typescript-eslint';
 
 /** The classes that call `shareClass`, and those of the platform. */
-const SHARED = 'AppError|GiveUp|Job|ProviderLost|Reply|Retry|Serving|SinewError';
+const SHARED = 'AppError|GiveUp|Job|NdArray|ProviderLost|Reply|Retry|Serving|SinewError';
 const BUILT_IN = 'ArrayBuffer|Blob|Boolean|Date|Error|Map|Number|Object|String|SyntaxError|Uint8Array|URL';
 
 const PER_COPY = [

@@ -3,7 +3,7 @@
 
 import ts from 'typescript';
 
-const ENTRIES = /\/src\/(index|store|attention)\.ts$/;
+const ENTRIES = /\/src\/(index|store|attention|arrays)\.ts$/;
 
 /** The classes and interfaces of these modules get short names. */
 const SHORTENED = /\/src\/(core|calls|topics)\//;

@@ -1,6 +1,6 @@
 /**
  * The client of the Sinew mesh: publish and subscribe, calls, service discovery, and live views of presence and of
- * retained values. Streams, buckets and queues are in `sinew/store`.
+ * retained values. Streams, buckets and queues are in `sinew/store`, and arrays of numbers in `sinew/arrays`.
  *
  * @packageDocumentation
  */

@@ -1,5 +1,8 @@
 // JSON that keeps large integers and bytes, and refuses what it would lose.
 
+/** The property of an `NdArray` of any copy of the package. */
+const ND_ARRAY = Symbol.for('sinew.NdArray');
+
 /** The most levels of arrays and objects in a value that is sent. Python reads as many. */
 const MAX_DEPTH = 200;
 
@@ -59,13 +62,16 @@ function withIntegers(value: unknown, prefix: string): unknown {
 /**
  * Like `JSON.stringify`. A `bigint` becomes an integer, and bytes become Base64.
  *
+ * @param prefix - With it, each `NdArray` is returned, and written as the prefix and its index. Otherwise it becomes lists.
  * @throws TypeError or RangeError, which name the field, if JSON would lose a part of the value or it is past a limit.
  */
-export function stringify(root: unknown): [json: string, hasBytes: boolean] {
+export function stringify(root: unknown, prefix?: string): [json: string, hasBytes: boolean, arrays?: object[]] {
   const firstTrail: unknown[] = [];
   if (isPlain(root, firstTrail) && root !== undefined) return [JSON.stringify(root), false];
 
   let hasBytes = false;
+  const arrays: object[] = [];
+  const isNdArray = (value: unknown): value is object => !!prefix && ND_ARRAY in Object(value);
   const write = (given: unknown, key: string, path: string, trail: unknown[], depth: number): string | undefined => {
     if (given instanceof Uint8Array || given instanceof ArrayBuffer) {
       hasBytes = true;
@@ -73,7 +79,8 @@ export function stringify(root: unknown): [json: string, hasBytes: boolean] {
     }
 
     const { toJSON } = Object(given) as { toJSON?: unknown };
-    const value: unknown = typeof toJSON === 'function' ? toJSON.call(given, key) : given;
+    const value: unknown = typeof toJSON === 'function' && !isNdArray(given) ? toJSON.call(given, key) : given;
+    if (isNdArray(value)) return `"${prefix ?? ''}${arrays.push(value) - 1}"`;
     if (typeof value === 'bigint') return checkDigits(String(value), path);
     if (isLost(given instanceof Date ? given.getTime() : value)) throw formless(path, given);
     if (typeof value !== 'object') return JSON.stringify(value);
@@ -99,7 +106,7 @@ export function stringify(root: unknown): [json: string, hasBytes: boolean] {
 
   const json = write(root, '', '', firstTrail, 0);
   if (json === undefined) throw formless('', root);
-  return [json, hasBytes];
+  return [json, hasBytes, arrays];
 }
 
 /**

@@ -1,8 +1,9 @@
 import { Opaque } from './core/opaque.js';
-import { BYTES, LIKE_JSON, MARKS, type Packed, TEXT, toPayload } from './encode.js';
+import { arrayCodec, ARRAYS, BYTES, LIKE_JSON, MAGIC, MARKS, type Packed, TEXT, toPayload } from './encode.js';
 import { invalid, messageOf, SinewError } from './errors.js';
 import { parse } from './json.js';
-import { detached, EMPTY, textAt, utf8, Writer } from './wire/bytes.js';
+import { RELEASE_030 } from './wire/basic.js';
+import { concat, detached, EMPTY, textAt, utf8, Writer } from './wire/bytes.js';
 import { type Entry, readHeaders, writeHeader } from './wire/runs.js';
 
 /** Headers to send. A key has 1 to 255 bytes. */
@@ -57,9 +58,20 @@ export abstract class Payload extends Opaque {
 /** A payload with headers. */
 export abstract class Envelope extends Payload {
   #headers: Readonly<Record<string, string>> | undefined;
+  #json: Uint8Array<ArrayBuffer> | undefined;
+
+  /** The bytes, which may be a part of a larger `buffer`. A value with arrays has those of its JSON. */
+  get payload(): Uint8Array<ArrayBuffer> {
+    const { received } = this;
+    if (received[0] !== MAGIC || this.mark !== ARRAYS) return received;
+    return (this.#json ??= detached(arrayCodec()?.toJson(received)[0] ?? received));
+  }
 
   /** All headers in their order, with binary values and repeated keys. */
-  abstract get rawHeaders(): [string, Uint8Array][];
+  get rawHeaders(): [string, Uint8Array][] {
+    // The mark of arrays would be wrong for `payload`.
+    return this.receivedHeaders.filter((header) => markIn([header]) !== ARRAYS);
+  }
 
   /** The first value of each header, as text. */
   get headers(): Readonly<Record<string, string>> {
@@ -86,18 +98,24 @@ export abstract class Envelope extends Payload {
 
   /** @internal */
   get mark(): number {
-    return markIn(this.rawHeaders);
+    return markIn(this.receivedHeaders);
   }
 
   /** @internal */
   get [PACKED](): Packed {
-    return [this.payload, this.mark];
+    return [this.received, this.mark];
   }
 
   /** @internal */
   protected get bytes(): Uint8Array {
-    return this.payload;
+    return this.received;
   }
+
+  /** @internal The payload as it has arrived. */
+  protected abstract get received(): Uint8Array<ArrayBuffer>;
+
+  /** @internal */
+  protected abstract get receivedHeaders(): [string, Uint8Array][];
 }
 
 /** An argument, a result or an item of a call. */
@@ -114,15 +132,17 @@ export class Body extends Envelope {
     this.#mark = mark;
   }
 
-  get payload(): Uint8Array<ArrayBuffer> {
+  /** @internal */
+  protected get received(): Uint8Array<ArrayBuffer> {
     return (this.#bytes = detached(this.bytes));
   }
 
   override get text(): string {
-    return textAt(this.bytes);
+    return textAt(this.bytes[0] === MAGIC ? this.payload : this.bytes);
   }
 
-  get rawHeaders(): [string, Uint8Array][] {
+  /** @internal */
+  protected get receivedHeaders(): [string, Uint8Array][] {
     return readHeaders(this.#headers);
   }
 
@@ -149,6 +169,7 @@ function decode(bytes: Uint8Array, mark: number): unknown {
   if (mark === TEXT) return textAt(bytes);
   if (mark === BYTES) return detached(bytes);
   if (bytes.length === 0) return undefined;
+  if (mark === ARRAYS && arrayCodec()) return arrayCodec()?.toLists(bytes);
 
   let text = textAt(bytes);
   try {
@@ -171,7 +192,7 @@ function decode(bytes: Uint8Array, mark: number): unknown {
 /** @internal A payload that was received keeps its mark. */
 export function pack(value: unknown): Packed {
   try {
-    return (value as Envelope | undefined)?.[PACKED] ?? toPayload(value);
+    return (value as Envelope | undefined)?.[PACKED] ?? toPayload(value, '$array.');
   } catch (error) {
     throw invalid(`cannot encode the payload: ${messageOf(error)}`, error);
   }
@@ -179,7 +200,31 @@ export function pack(value: unknown): Packed {
 
 /** @internal For an id, a key or a header, which have no marks. */
 export function encode(value: unknown): Uint8Array {
-  return value === undefined ? EMPTY : pack(value)[0];
+  return value === undefined ? EMPTY : withoutArrays(pack(value))[0];
+}
+
+function withoutArrays(packed: Packed): Packed {
+  return (packed[1] === ARRAYS ? arrayCodec()?.toJson(packed[0]) : undefined) ?? packed;
+}
+
+interface Receiver {
+  readonly features: bigint;
+}
+
+/** @internal A node of release 0.2.0 gets lists. Ask when the payload is sent, because the node may change until then. */
+export function forNode(packed: Packed, node: Receiver | undefined): Packed {
+  return packed[1] !== ARRAYS || (node && node.features & RELEASE_030) ? packed : withoutArrays(packed);
+}
+
+/** @internal Like `forNode`, for a payload that has its mark in its last header. */
+export function entryForNode<T extends Omit<Entry, 'id'>>(entry: T, node: Receiver | undefined): T {
+  if (entry.mark !== ARRAYS) return entry;
+
+  const [payload, mark] = forNode([entry.payload, ARRAYS], node);
+  if (mark === ARRAYS) return entry;
+
+  const others = entry.headers.subarray(0, -(markHeaders[ARRAYS] ?? EMPTY).length);
+  return { ...entry, payload, mark, headers: concat([others, markHeaders[mark] ?? EMPTY]) };
 }
 
 /** @internal `Headers` and `Map` have no entries that spreading or `Object.entries` would find. */
@@ -216,7 +261,7 @@ export function encodeHeaders(headers: HeadersInit | undefined, mark: number, li
 export function encodeEntry(value: unknown, headers?: HeadersInit, id?: string | Uint8Array): Entry {
   // A message without a payload has no mark.
   const [payload, mark] = value === undefined ? [EMPTY, 0] : pack(value);
-  const entry = { id: encode(id), headers: encodeHeaders(headers, mark, 32 << 10), payload };
+  const entry = { id: encode(id), headers: encodeHeaders(headers, mark, 32 << 10), payload, mark };
   checkSize('the id', entry.id.length, 255);
   return entry;
 }

@@ -2,6 +2,7 @@ import { now } from '../core/alarms.js';
 import type { Connection, Part } from '../core/connection.js';
 import type { Gate } from '../core/gate.js';
 import type { Link } from '../core/link.js';
+import { ARRAYS } from '../encode.js';
 import { hasCode, SinewError } from '../errors.js';
 import type { Id } from '../wire/bytes.js';
 import {
@@ -19,7 +20,7 @@ import type { Input } from './input.js';
 import { Lanes } from './lanes.js';
 import { type End, Outgoing } from './outgoing.js';
 import { DEFAULT_WINDOW } from './pipe.js';
-import { failure, refusalOf, type Spec } from './spec.js';
+import { failure, refusalOf, type Spec, specForNode } from './spec.js';
 
 /** The pause before a patient call's next attempt doubles from the first to the second value. */
 const FIRST_PAUSE = 20;
@@ -168,12 +169,13 @@ export class Caller implements Part {
         const link = hasSlot ? connection.usableLink() : undefined;
         if (!link) return false;
 
+        const sent = spec.mark === ARRAYS ? specForNode(spec, connection) : spec;
         const slots = isStream ? 0 : ++this.#slots;
         const share = isEndless
           ? Math.max(Math.floor(SHARED_WINDOW / (this.#open.size + 1)), SMALLEST_WINDOW)
           : Infinity;
         const window = spec.window ?? Math.min(DEFAULT_WINDOW, share);
-        const call = new Outgoing(connection, link, ++this.#last, spec, window, input, (end) => {
+        const call = new Outgoing(connection, link, ++this.#last, sent, window, input, (end) => {
           this.#open.delete(call.call);
           if (!isStream) this.#slots--;
           resolve([end, call, slots]);

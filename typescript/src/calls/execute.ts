@@ -1,17 +1,17 @@
 // Runs the handler of one call, and sends what it returns or throws.
 
 import type { Connection } from '../core/connection.js';
-import type { Packed } from '../encode.js';
+import { ARRAYS, type Packed } from '../encode.js';
 import { AppError, LARGER_DATA, messageOf, SinewError, sourceOf } from '../errors.js';
 import { around, HandlerHooks } from '../hooks.js';
-import { encodeHeaders, pack } from '../payload.js';
+import { encodeHeaders, forNode, pack } from '../payload.js';
 import { handling, mayBeInTrace, SERVER } from '../trace.js';
 import { concat, EMPTY } from '../wire/bytes.js';
-import { HIDES_FAILURES, ITEMS_IN, ITEMS_OUT } from '../wire/calls.js';
-import { MAX_CALL_HEADER_BYTES, MAX_CHUNK, Status } from '../wire/calls.js';
+import { BAD_ARGUMENT, HIDES_FAILURES, ITEMS_IN, ITEMS_OUT } from '../wire/calls.js';
+import { MARK_SHIFT, MAX_CALL_HEADER_BYTES, MAX_CHUNK, Status } from '../wire/calls.js';
 import { type Incoming, TOO_LARGE } from './incoming.js';
 import { dismiss, iterate } from './pipe.js';
-import { BAD_ARGUMENT, Reply, Request } from './request.js';
+import { Reply, Request } from './request.js';
 import type { Handler, Items } from './types.js';
 
 /** The application error for any other exception of a handler. */
@@ -37,6 +37,7 @@ export async function execute(connection: Connection, name: string, handler: Han
   let code = 0;
   let body = EMPTY;
   let headers = EMPTY;
+  let partFlags = 0;
   const request = new Request(call, argument);
   const answer = (result: unknown): Promise<void> | undefined => {
     if (isStream(result)) return sendItems(call, name, result, connection);
@@ -45,6 +46,7 @@ export async function execute(connection: Connection, name: string, handler: Han
     const [bytes, mark] = packWithin(result instanceof Reply ? result.body : result, connection);
     headers = encodeHeaders(given, mark, MAX_CALL_HEADER_BYTES);
     body = bytes;
+    if (mark === ARRAYS) partFlags = ARRAYS << MARK_SHIFT;
     return undefined;
   };
 
@@ -63,12 +65,13 @@ export async function execute(connection: Connection, name: string, handler: Han
   } catch (cause) {
     status = Status.application;
     headers = EMPTY;
+    partFlags = 0;
     ({ appCode: code, body } = errorFor(connection, name, call, cause));
   }
   call.isRunning = false;
 
   const last = Math.max(body.length - MAX_CHUNK, 0);
-  if (last > 0) await call.send(body.subarray(0, last), 0);
+  if (last > 0) await call.send(body.subarray(0, last), partFlags);
   call.reply(status, code, last > 0 ? body.subarray(last) : body, headers);
 }
 
@@ -131,7 +134,7 @@ async function sendItems(call: Incoming, name: string, stream: Items, connection
 
 function packWithin(value: unknown, connection: Connection): Packed {
   const limit = connection.config.maxCallBytes;
-  const [bytes, mark] = pack(value);
+  const [bytes, mark] = forNode(pack(value), connection.welcome);
   if (bytes.length > limit) {
     const text = `the result has ${bytes.length} bytes, and its provider's maxCallBytes is ${limit}`;
     throw new AppError(TOO_LARGE, text + LARGER_DATA);

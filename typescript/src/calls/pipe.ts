@@ -2,7 +2,8 @@ import { nothing } from '../core/abort.js';
 import type { Connection } from '../core/connection.js';
 import type { Link } from '../core/link.js';
 import { Queue } from '../core/queue.js';
-import { BYTES, type Packed, TEXT } from '../encode.js';
+import { ARRAYS, BYTES, type Packed, TEXT } from '../encode.js';
+import { forNode } from '../payload.js';
 import { concat, detached, EMPTY, type Id } from '../wire/bytes.js';
 import { type CallerFrame, END_ITEM, MARK_SHIFT, MAX_CHUNK, writeCallerFrame } from '../wire/calls.js';
 import type { Items } from './items.js';
@@ -155,12 +156,15 @@ export class Pipe {
     this.grant(credit);
   }
 
-  sendItem([bytes, mark]: Packed): Promise<boolean> {
+  sendItem(item: Packed): Promise<boolean> {
+    const [bytes, mark] = forNode(item, this.#connection.welcome);
     return this.send(bytes, END_ITEM | (mark << MARK_SHIFT));
   }
 
   /** Sends the bytes as credit allows, with `flags` on the last frame. Returns false if that was cut short. */
   async send(bytes: Uint8Array, flags: number): Promise<boolean> {
+    // The node must know from the first part whether it has to convert arrays.
+    const partFlags = flags >> MARK_SHIFT === ARRAYS ? ARRAYS << MARK_SHIFT : 0;
     const round = this.#round;
     const hasRoom = (): boolean => !this.isOpen || this.#connection.hasRoom(this.link);
 
@@ -173,7 +177,12 @@ export class Pipe {
         const body = bytes.subarray(at, at + Math.min(this.#credit, MAX_CHUNK));
         at += body.length;
         this.#credit -= body.length;
-        this.write({ type: 'Data', flags: this.#side | (at < bytes.length ? 0 : flags), call: this.call, body });
+        this.write({
+          type: 'Data',
+          flags: this.#side | (at < bytes.length ? partFlags : flags),
+          call: this.call,
+          body,
+        });
         if (at === bytes.length) return true;
       }
     }

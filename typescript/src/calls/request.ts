@@ -1,16 +1,13 @@
-import { shareClass } from '../copies.js';
+import { attach, shareClass } from '../copies.js';
 import { now } from '../core/alarms.js';
 import { Feed } from '../core/feed.js';
 import { AppError, messageOf } from '../errors.js';
 import { Body, type HeadersInit } from '../payload.js';
 import { EMPTY, textAt } from '../wire/bytes.js';
-import { ITEMS_IN } from '../wire/calls.js';
+import { BAD_ARGUMENT, ITEMS_IN } from '../wire/calls.js';
 import { peerId } from '../wire/peer.js';
 import type { Incoming } from './incoming.js';
 import { asItem } from './pipe.js';
-
-/** The application error for an argument that the handler cannot read. */
-export const BAD_ARGUMENT = 400;
 
 /** A result with headers, which a handler may return. */
 export class Reply {
@@ -26,6 +23,10 @@ export class Reply {
 
 /** What a caller has sent. If it is not the JSON that the handler expects, the call fails with the code 400. */
 class Argument extends Body {
+  static {
+    attach(this.prototype, 'argument', true);
+  }
+
   override json<T = unknown>(): T {
     try {
       return super.json<T>();

@@ -5,7 +5,7 @@ import { now } from '../core/alarms.js';
 import type { Connection } from '../core/connection.js';
 import { AppError, type ErrorCode, type Executed, invalid, LARGER_DATA, ProviderLost } from '../errors.js';
 import { received, refused, SinewError } from '../errors.js';
-import { checkSize, encode, encodeHeaders, type HeadersInit, pack, toRecord } from '../payload.js';
+import { checkSize, encode, encodeHeaders, entryForNode, type HeadersInit, pack, toRecord } from '../payload.js';
 import { traced } from '../trace.js';
 import { EMPTY, type Id, Reader, textAt } from '../wire/bytes.js';
 import { DECLINED, ENDLESS, FRESH, HEDGE, IDEMPOTENT, INSTANCE, ITEMS_IN, ITEMS_OUT } from '../wire/calls.js';
@@ -120,6 +120,12 @@ export function specify(
   checkSize('the key', spec.key.length, 256);
   checkSize('the argument', spec.body.length, config.maxCallBytes, LARGER_DATA);
   return spec;
+}
+
+/** The call as the current node takes it. */
+export function specForNode(spec: Spec, { welcome }: Connection): Spec {
+  const { headers, payload: body } = entryForNode({ ...spec, payload: spec.body }, welcome);
+  return { ...spec, headers, body };
 }
 
 /** Adds the trace and the version to the given headers. */

@@ -1,11 +1,12 @@
 // Opens a WebSocket to one server, and exchanges the greeting.
 
+import { arrayCodec } from '../encode.js';
 import { invalid, messageOf, refused, SinewError } from '../errors.js';
 import type { Config, Secret } from '../options.js';
 import { checkSize } from '../payload.js';
 import { utf8 } from '../wire/bytes.js';
 import { type ControlOf, FEATURES, LOGIN_FEATURES, PROTOCOL_VERSION, RELEASE_020 } from '../wire/control.js';
-import type { Refusal } from '../wire/control.js';
+import { READS_ARRAYS, type Refusal } from '../wire/control.js';
 import { CONTROL } from '../wire/frames.js';
 import { Link } from './link.js';
 
@@ -78,7 +79,7 @@ export function dial(
       realm: config.realm,
       instance: identity.instance,
       name: config.name,
-      features: login ? FEATURES | LOGIN_FEATURES : FEATURES,
+      features: FEATURES | (login ? LOGIN_FEATURES : 0n) | (arrayCodec() ? READS_ARRAYS : 0n),
     });
   });
 

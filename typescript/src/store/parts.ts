@@ -4,8 +4,9 @@ import { checkNumber, checkOptions, checkTopic } from '../check.js';
 import { attach, attached } from '../copies.js';
 import { onAbort } from '../core/abort.js';
 import type { Welcome } from '../core/dial.js';
+import { ARRAYS } from '../encode.js';
 import { cancelled, type Executed, hasCode, invalid, SinewError } from '../errors.js';
-import { checkSize, encode, encodeEntry, toRecord } from '../payload.js';
+import { checkSize, encode, encodeEntry, entryForNode, toRecord } from '../payload.js';
 import { checkEntry } from '../topics/publisher.js';
 import { traced } from '../trace.js';
 import { textAt, Writer } from '../wire/bytes.js';
@@ -58,10 +59,23 @@ function draft(
     delete: false,
     ...more,
   };
+  return { append, put, entry, bytes: bytesOf(entry) };
+}
 
+function bytesOf(entry: Entry): Uint8Array {
   const out = entrySize(entry) > RUN_BYTES / 16 ? new Writer(entrySize(entry)) : scratch;
   writeEntry(out, entry);
-  return { append, put, entry, bytes: out.take() };
+  return out.take();
+}
+
+/** The bytes of a draft as this node takes them. It throws if the node would close the connection on them. */
+export function bytesForNode({ entry, bytes }: Draft, welcome: Welcome): Uint8Array {
+  const sent = entryForNode(entry, welcome);
+  checkEntry(sent, welcome);
+  if (sent === entry) return bytes;
+
+  checkSize('the payload', sent.payload.length, MAX_STORED_PAYLOAD);
+  return bytesOf(sent);
 }
 
 /** The conditions of a message, from its options and from the headers in which JetStream states them. */
@@ -132,10 +146,17 @@ export async function store<T>(
 ): Promise<T> {
   const { writes, connection } = session;
   const { append, put, entry, bytes } = message;
+  const hasArrays = entry.mark === ARRAYS;
   const isPlain =
-    !put && !append.anyId && !append.delete && append.ifRevision === undefined && append.ttlMs + append.delayMs === 0;
-  const check = (welcome: Welcome): void => {
-    checkEntry(entry, welcome);
+    !hasArrays &&
+    !put &&
+    !append.anyId &&
+    !append.delete &&
+    append.ifRevision === undefined &&
+    append.ttlMs + append.delayMs === 0;
+  const check = (welcome: Welcome): Uint8Array[] | undefined => {
+    const sent = bytesForNode(message, welcome);
+    return hasArrays ? [sent] : undefined;
   };
 
   let position = 0;

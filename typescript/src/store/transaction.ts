@@ -4,13 +4,12 @@ import type { Abortable } from '../core/feed.js';
 import { Opaque } from '../core/opaque.js';
 import { invalid, SinewError } from '../errors.js';
 import { checkSize } from '../payload.js';
-import { checkEntry } from '../topics/publisher.js';
 import type { Bucket } from './bucket.js';
 import { checkName, ensureWritable, type Kind } from './catalog.js';
 import { expect } from './errors.js';
 import { Job } from './job.js';
 import { type Draft, enqueue, jobDraft, keyDraft, MAX_STORED_PAYLOAD, messageDraft } from './parts.js';
-import { operationBytes, resultOf, storedAs } from './parts.js';
+import { bytesForNode, operationBytes, resultOf, storedAs } from './parts.js';
 import type { Queue } from './queue.js';
 import { MAX_HEAD_BYTES, Session } from './session.js';
 import type { DurableOptions, PushOptions, PutOptions, Stored } from './types.js';
@@ -107,10 +106,11 @@ export class Transaction extends Opaque {
     const head = operationBytes(operation);
     checkSize('the list of topics and conditions', head, MAX_COMMIT_HEAD_BYTES);
 
-    const size = parts.reduce((sum, { bytes }) => sum + bytes.length, head);
-    const check = (welcome: Welcome): void => {
-      for (const { entry } of parts) checkEntry(entry, welcome);
+    const check = (welcome: Welcome): Uint8Array[] => {
+      const entries = parts.map((part) => bytesForNode(part, welcome));
+      const size = entries.reduce((sum, { length }) => sum + length, head);
       checkSize('the transaction', size, Math.min(welcome.maxMessageBytes, MAX_STORED_PAYLOAD) + MAX_HEAD_BYTES);
+      return entries;
     };
 
     const { writes } = this.#session;

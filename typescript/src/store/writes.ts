@@ -60,7 +60,7 @@ export class Write {
   constructor(
     readonly number: number,
     public operation: Operation,
-    readonly check: (welcome: Welcome) => void,
+    readonly check: (welcome: Welcome) => Uint8Array[] | undefined,
   ) {}
 
   /** Whether it ends deliveries, so that losing it would repeat a job or cost it an attempt. */
@@ -118,8 +118,8 @@ export class Writes {
     return this.#growing;
   }
 
-  /** @param check - Throws if a node would close the connection on this write. */
-  push(operation: Operation, mayGrow = false, check: Write['check'] = nothing): Write {
+  /** @param check - Throws if a node would close the connection on this write. It may return other entries for that node. */
+  push(operation: Operation, mayGrow = false, check: Write['check'] = () => undefined): Write {
     const write = new Write(++this.#last, operation, check);
     this.#open.set(write.number, write);
     this.#unsent.push(write);
@@ -218,14 +218,15 @@ export class Writes {
   }
 
   #transmit(write: Write, link: Link, welcome: Welcome): void {
+    let entries;
     try {
-      write.check(welcome);
+      entries = write.check(welcome) ?? write.entries;
     } catch (error) {
       this.#abandon(write, error as SinewError);
       return;
     }
 
-    const { number, operation, entries } = write;
+    const { number, operation } = write;
     const { oldest } = this;
     let previous = number - 1;
     while (previous >= oldest && !this.#open.has(previous)) previous--;

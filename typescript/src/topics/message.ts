@@ -1,3 +1,4 @@
+import { ARRAYS, MAGIC } from '../encode.js';
 import { Envelope } from '../payload.js';
 import { exact, Reader, textAt } from '../wire/bytes.js';
 import { peerId } from '../wire/peer.js';
@@ -27,22 +28,26 @@ export abstract class BaseMessage extends Envelope {
     return 'message';
   }
 
-  get payload(): Uint8Array<ArrayBuffer> {
+  /** @internal */
+  protected get received(): Uint8Array<ArrayBuffer> {
     const bytes = this.#bytes;
     return (this.#payload ??= bytes.subarray(payloadStart(bytes, this.#at), entryEnd(bytes, this.#at)));
   }
 
   override get text(): string {
-    return textAt(this.#bytes, payloadStart(this.#bytes, this.#at), entryEnd(this.#bytes, this.#at));
+    const start = payloadStart(this.#bytes, this.#at);
+    return this.#bytes[start] === MAGIC ? super.text : textAt(this.#bytes, start, entryEnd(this.#bytes, this.#at));
   }
 
-  get rawHeaders(): [string, Uint8Array][] {
+  /** @internal */
+  protected get receivedHeaders(): [string, Uint8Array][] {
     return readHeaders(readEntry(new Reader(this.#bytes, this.#at)).headers.slice());
   }
 
   /** @internal What `console.log` shows in Node.js, which leaves getters out. */
   [Symbol.for('nodejs.util.inspect.custom')](): object {
-    return Object.assign({ text: this.text }, this);
+    // Arrays may have no JSON, and logging must not fail.
+    return Object.assign(this.mark === ARRAYS ? {} : { text: this.text }, this);
   }
 
   /** The id that the publisher has given the message, as text. */

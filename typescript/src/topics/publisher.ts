@@ -7,7 +7,7 @@ import type { Welcome } from '../core/dial.js';
 import type { Gate } from '../core/gate.js';
 import type { Link } from '../core/link.js';
 import { cancelled, type ErrorCode, invalid, refused, SinewError } from '../errors.js';
-import { checkSize, encodeEntry } from '../payload.js';
+import { checkSize, encodeEntry, entryForNode } from '../payload.js';
 import { traced } from '../trace.js';
 import { type ControlOf, LAST_PING } from '../wire/control.js';
 import { ACKED, beginRun, endRun, type Entry, entrySize, REPORT, writeEntry } from '../wire/runs.js';
@@ -282,6 +282,7 @@ export class Publisher implements Part {
     const { welcome } = this.#connection;
     const link = this.#credit > 0 ? this.#connection.usableLink() : undefined;
     if (!link || !welcome) return false;
+    entry = entryForNode(entry, welcome);
     checkEntry(entry, welcome);
 
     if (ttlMs > MAX_TTL) ttlMs = 0;

@@ -44,6 +44,12 @@ export const FEATURES = FEATURE_BITS.reduce((bits, bit) => bits | (1n << BigInt(
 /** A node with this feature has all the others too. The client uses no other node. */
 export const RELEASE_020 = 1n << 57n;
 
+/** A node with this feature takes arrays. */
+export const RELEASE_030 = 1n << 56n;
+
+/** The feature of a client that reads arrays. For other clients, the node converts them to JSON. */
+export const READS_ARRAYS = 1n << 37n;
+
 /** The further features of a client that has a password or a token. */
 export const LOGIN_FEATURES = (1n << 5n) | (1n << 28n);
 

@@ -57,6 +57,9 @@ export * as Status from './status.js';
 /** The code of the status `notSent` with which a provider declines a call. */
 export const DECLINED = 3;
 
+/** The application error for an argument that the handler cannot read. */
+export const BAD_ARGUMENT = 400;
+
 export interface RequestFrame {
   readonly type: 'Request';
   readonly flags: number;

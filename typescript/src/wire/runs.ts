@@ -17,6 +17,8 @@ export const ENTRY_HEADER_BYTES = 8;
 
 /** One message, with its headers encoded. */
 export interface Entry {
+  /** The mark of a payload that is about to be sent. Its header is the last one. */
+  readonly mark?: number;
   readonly id: Uint8Array;
   readonly headers: Uint8Array;
   readonly payload: Uint8Array;

@@ -100,7 +100,9 @@ describe('the tarball', { concurrency: true }, () => {
 
   test('has types that a CommonJS project finds', async () => {
     const directory = await project('commonjs', [], [], { module: 'commonjs', types: [], noEmit: true });
-    const imports = ['sinew', 'sinew/store', 'sinew/attention'].map((name) => `export * from '${name}';`);
+    const imports = ['sinew', 'sinew/store', 'sinew/attention', 'sinew/arrays'].map(
+      (name) => `export * from '${name}';`,
+    );
     writeFileSync(join(directory, 'index.ts'), imports.join('\n'));
     await typeCheck(directory);
   });
