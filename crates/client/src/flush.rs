@@ -197,8 +197,7 @@ impl State {
         }
         match self.phase {
             LinkPhase::Closing | LinkPhase::Closed => Err(self.end_error(FlushError::Closed, |_| FlushError::Denied)),
-            _ if self.has_room() => Ok(Some(self.ping())),
-            _ => Ok(None),
+            LinkPhase::Up | LinkPhase::Down => Ok(self.has_room().then(|| self.ping())),
         }
     }
 

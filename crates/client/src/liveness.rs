@@ -1,4 +1,4 @@
-//! Detects a dead or stopped node.
+//! Detects a dead or stopped node, and that the client itself was stopped.
 //!
 //! A responsive node causes no extra traffic. The client probes it only if nothing arrives within 250 ms of a write, or
 //! if the link has been idle for seconds. The node answers a probe immediately, whereas an ordinary ping waits behind
@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
+use sinew_connection::clock::Stamp;
 use sinew_connection::{Liveness, clock};
 use sinew_link::{LinkReader, Signs};
 use tokio::sync::Notify;
@@ -17,6 +18,49 @@ use tokio::time::{Sleep, sleep_until};
 
 /// How soon after a write the node must respond, and the interval between checks while it is silent.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// A client counts as frozen if its session is this late for a keep-alive check.
+const FREEZE_MARGIN: Duration = Duration::from_secs(1);
+
+/// Notices that the client has not run for a while, as in a serverless function or on a suspended laptop.
+///
+/// The node may have closed the link meanwhile, and would lose what is written to it. Only the answer to a new probe
+/// shows that it has not, because other frames may have been waiting in the socket since before.
+#[derive(Debug, Default)]
+pub(crate) struct FreezeWatch {
+    /// The longest time between two looks of a client that runs.
+    max_gap: Duration,
+    last_look: Stamp,
+    /// The request number of the probe that followed a freeze, until it is answered.
+    probe: Option<u32>,
+}
+
+impl FreezeWatch {
+    /// For a session that looks at least once in each `keep_alive`.
+    pub(crate) fn new(keep_alive: Duration) -> Self {
+        Self { max_gap: keep_alive + FREEZE_MARGIN, last_look: Stamp::now(), probe: None }
+    }
+
+    /// Returns whether the client was frozen since the last look.
+    pub(crate) fn look(&mut self) -> bool {
+        let before = std::mem::replace(&mut self.last_look, Stamp::now());
+        Duration::from_millis(self.last_look.millis().saturating_sub(before.millis())) > self.max_gap
+    }
+
+    /// Records the probe that checks the link.
+    pub(crate) const fn ask(&mut self, request: u32) {
+        self.probe = Some(request);
+    }
+
+    /// Records an answer. Returns whether it has ended the check.
+    pub(crate) fn answer(&mut self, request: u32) -> bool {
+        self.probe.take_if(|probe| *probe == request).is_some()
+    }
+
+    pub(crate) const fn is_checking(&self) -> bool {
+        self.probe.is_some()
+    }
+}
 
 /// Signals between the writer and the session.
 #[derive(Debug, Default)]

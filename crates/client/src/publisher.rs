@@ -296,7 +296,7 @@ impl State {
             }
         }
         // The last message may overdraw the window, so that one larger than the window can pass.
-        if self.blocked || self.window.available() == 0 || self.batch.len() >= MAX_BATCH_BYTES {
+        if self.is_held() || self.window.available() == 0 || self.batch.len() >= MAX_BATCH_BYTES {
             return Ok(None);
         }
         let has_result = publication.options.wants_result();

@@ -24,12 +24,12 @@ use crate::discovery::Discovered;
 use crate::events::{Connection, ConnectionEvent, DisconnectReason};
 use crate::in_place::split_task;
 use crate::inbox::Inbox;
-use crate::liveness::{LivenessEvent, NodeMonitor, ResponseTimer, WriteActivity};
+use crate::liveness::{FreezeWatch, LivenessEvent, NodeMonitor, ResponseTimer, WriteActivity};
 use crate::outgoing::write_loop;
 use crate::received::RunData;
 use crate::report::LAST_PING;
 use crate::standby::{ENDLESS_PATIENCE, SEARCH_AFTER, Standby, lossless_failover_after, overdue};
-use crate::state::Shared;
+use crate::state::{Shared, State};
 use crate::token_renewal::TokenRenewal;
 
 /// The shortest keep-alive interval, so that a node cannot make a client spin.
@@ -105,6 +105,8 @@ pub(crate) fn start_session(
     let limits = EntryLimits { payload: config.max_received(), headers: sinew_wire::MAX_HEADERS };
     shared.state.lock().turns = Turns::new(writer.turn());
     shared.state.lock().streams.signs = Some(reader.signs());
+    let keep_alive = Duration::from_millis(welcome.keep_alive_ms).clamp(MIN_KEEP_ALIVE, MAX_KEEP_ALIVE);
+    shared.state.lock().freeze = FreezeWatch::new(keep_alive);
     let link = shared.attach(connection, &welcome);
 
     // If the node has restarted, its first answer corrects the clock.
@@ -125,7 +127,6 @@ pub(crate) fn start_session(
     let (in_place, writing) = split_task(writing);
     shared.state.lock().writer = Some(in_place);
     let now = clock::now();
-    let keep_alive = Duration::from_millis(welcome.keep_alive_ms).clamp(MIN_KEEP_ALIVE, MAX_KEEP_ALIVE);
     Session {
         shared: Arc::clone(shared),
         liveness: NodeMonitor::new(&reader, Arc::clone(&activity)),
@@ -270,6 +271,9 @@ impl Session {
 
         let (since, before) = self.last_heartbeat;
         if self.heard.saturating_duration_since(since) >= HEARTBEAT_INTERVAL {
+            // Heavy traffic can keep the idle check from running.
+            self.shared.with(State::check_link_if_frozen);
+
             let bytes = self.liveness.bytes();
             self.last_heartbeat = (self.heard, bytes);
             if bytes.saturating_sub(before) >= HEARTBEAT_BYTES {
@@ -333,6 +337,8 @@ impl Session {
 
     /// Frees unused memory, and probes the node if the link is idle. Returns the time of the next check.
     fn idle_check(&mut self) -> Instant {
+        self.shared.with(State::check_link_if_frozen);
+
         let wrote = self.activity.wrote.swap(false, Ordering::Relaxed);
         if !wrote {
             self.activity.idle.store(true, Ordering::Relaxed);
@@ -517,7 +523,12 @@ impl FrameHandler {
             Control::ServiceChanged { request, name, instances } => {
                 self.shared.on_service_changed(request, name, instances);
             }
-            Control::WatchEnded { request, refusal } => self.shared.on_watch_ended(request, refusal),
+            Control::WatchEnded { request, refusal } => {
+                if self.shared.state.lock().freeze.answer(request) {
+                    self.shared.wake_senders();
+                }
+                self.shared.on_watch_ended(request, refusal);
+            }
             Control::ViewEvents { view, events } => self.shared.on_view_events(view, events).map_err(End::violation)?,
             Control::ViewEnded { view, refusal } => self.shared.on_view_ended(view, refusal),
             Control::Limit { limit, allowed } => self.shared.on_announced_limit(limit, allowed),

@@ -23,6 +23,7 @@ use crate::config::Config;
 use crate::events::{Connection, ConnectionEvent, EVENT_CAPACITY};
 use crate::in_place::InPlaceTask;
 use crate::inbox::{Inbox, LinkWindow};
+use crate::liveness::FreezeWatch;
 use crate::outgoing::{Batch, Confirmations, FrameSource, WriterStep};
 use crate::overrides::Overrides;
 use crate::pauses::Pauses;
@@ -30,6 +31,7 @@ use crate::results::PendingResults;
 use crate::serve::procedure::ServedTable;
 use crate::services::lease::Lease;
 use crate::services::watch_queue::WatchQueue;
+use crate::standing::next_number;
 use crate::store_waits::StoreWaits;
 use crate::streams::table::StreamTable;
 use crate::views::shared::SharedView;
@@ -115,6 +117,7 @@ pub(crate) struct State {
     pub(crate) finish: bool,
     /// The node is silent, so new publishes and calls wait.
     pub(crate) blocked: bool,
+    pub(crate) freeze: FreezeWatch,
     pub(crate) writer_waits: bool,
     /// Lets `abandon` run the writer directly.
     pub(crate) writer: Option<Arc<InPlaceTask>>,
@@ -386,8 +389,29 @@ impl State {
     }
 
     /// Whether a new request may be appended to the batch.
-    pub(crate) fn has_room(&self) -> bool {
-        self.phase == LinkPhase::Up && !self.blocked && self.batch.len() < MAX_BATCH_BYTES
+    pub(crate) fn has_room(&mut self) -> bool {
+        self.phase == LinkPhase::Up && !self.is_held() && self.batch.len() < MAX_BATCH_BYTES
+    }
+
+    /// Whether new publishes and requests wait, because the link may be dead. Call it within [`Shared::with`], as it
+    /// may send a probe.
+    #[inline]
+    pub(crate) fn is_held(&mut self) -> bool {
+        // After a freeze, a sender may run before the session does. Reading the clock once per batch is enough for that.
+        if self.batch.len() == 0 {
+            self.check_link_if_frozen();
+        }
+        self.blocked || self.freeze.is_checking()
+    }
+
+    /// See [`FreezeWatch`].
+    pub(crate) fn check_link_if_frozen(&mut self) {
+        if self.freeze.look() && self.phase == LinkPhase::Up {
+            // Like `Control::PROBE`, but with a number of its own.
+            let request = next_number(&mut self.last_watch, |number| self.watches.contains_key(number));
+            encode_control(&Control::Unwatch { request }, &mut self.urgent);
+            self.freeze.ask(request);
+        }
     }
 
     /// Whether a frame of an open call may be appended to the batch.

@@ -22,7 +22,7 @@ use crate::clock::{deadline_in, millis, wait_for};
 use crate::error::calls::{CallError, Executed};
 use crate::error::services::LookupError;
 use crate::serve::stopping::handled_call;
-use crate::state::{LinkPhase, Shared, State};
+use crate::state::{Shared, State};
 
 /// The delay before a patient call's first retry. It doubles up to [`MAX_RETRY_DELAY`].
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(20);
@@ -406,12 +406,10 @@ impl Drop for OpenCall {
 
 impl State {
     fn begin_call(&mut self, spec: &CallSpec<'_>, now: Instant) -> Result<Option<Arc<CallerPipe>>, CallError> {
-        match self.phase {
-            LinkPhase::Closing | LinkPhase::Closed => return Err(self.end_error(CallError::Closed, CallError::Refused)),
-            _ if !self.has_room() => return Ok(None),
-            _ => {}
+        if self.is_closed() {
+            return Err(self.end_error(CallError::Closed, CallError::Refused));
         }
-        if !self.turns.admit((self.calls.last + 1, true), spec.body.len().min(MAX_CHUNK)) {
+        if !self.has_room() || !self.turns.admit((self.calls.last + 1, true), spec.body.len().min(MAX_CHUNK)) {
             return Ok(None);
         }
 

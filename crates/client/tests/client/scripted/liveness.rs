@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use futures::FutureExt;
 use sinew_client::{ConnectionEvent, DisconnectReason, PublishError};
-use sinew_wire::{Control, Welcome};
+use sinew_wire::{Control, Refusal, Welcome};
 
 use super::peer::{Got, Node, Peer, is_pending, soon};
 use super::reconnect::{disconnected, event};
@@ -144,4 +145,52 @@ async fn a_client_fails_over_early_only_if_that_loses_nothing() {
     let (streams_only, subscriber) = tokio::join!(silence_until_failover(false), silence_until_failover(true));
     let usual = Duration::from_millis(2_250);
     assert!(streams_only < usual && usual <= subscriber, "{streams_only:?}, {subscriber:?}");
+}
+
+/// Lets time pass in which no task runs, as in a process that is stopped.
+fn freeze() {
+    tokio::time::pause();
+    let _would_yield = tokio::time::advance(Duration::from_secs(90)).now_or_never();
+    tokio::time::resume();
+}
+
+#[tokio::test]
+async fn a_thawed_client_writes_once_its_node_has_answered_a_new_probe() {
+    let mut node = Node::on_unix().await;
+    let (client, mut peer) = node.connected().await;
+    let publisher = client.publisher("a").expect("is a topic");
+
+    freeze();
+    assert_eq!(publisher.try_publish("early"), Err(PublishError::Full));
+    let Control::Unwatch { request } = peer.next_control().await else { panic!("expected a probe") };
+
+    // This may have been in the socket since before the freeze.
+    answer(&mut peer).await;
+    assert!(is_pending(client.publish("a", "early")).await);
+
+    let answered = peer.send(Control::WatchEnded { request, refusal: None });
+    let (published, ()) = tokio::join!(soon("room", client.publish("a", "first")), answered);
+    published.expect("is published");
+    assert_eq!(peer.next_publish().await.messages[0].payload, b"first");
+}
+
+#[tokio::test]
+async fn the_first_message_and_call_of_a_thawed_client_take_a_new_link_if_the_node_has_closed_the_old_one() {
+    for is_session_first in [false, true] {
+        let mut node = Node::on_unix().await;
+        let (client, peer) = node.connected().await;
+
+        freeze();
+        if is_session_first {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        let mut sending = Box::pin(async move { tokio::join!(client.publish("a", "first"), client.call("b", "")) });
+        assert!((&mut sending).now_or_never().is_none());
+        tokio::spawn(sending);
+        drop(peer.goodbye(Refusal::Idle(60_000)).await);
+
+        let mut new = node.accept().await;
+        let got = [new.next().await, new.next().await];
+        assert!(matches!(got, [Got::Publish(_), Got::Call(_)] | [Got::Call(_), Got::Publish(_)]), "{got:?}");
+    }
 }
