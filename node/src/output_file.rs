@@ -1,14 +1,17 @@
 //! Writes a user's data to a path, as `cp` does.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File, Metadata, OpenOptions, Permissions};
+use std::fs::{self, File, Metadata, OpenOptions};
 use std::io::{self, ErrorKind, Seek};
-use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
+use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{Access, fgetxattr, flistxattr};
-use tempfile::NamedTempFile;
 use tokio::task::spawn_blocking;
+
+use self::draft::Draft;
+
+mod draft;
 
 /// The most bytes that Linux allows for the value of an extended attribute, and for the list of their names.
 const MAX_ATTRIBUTE: usize = 64 << 10;
@@ -25,7 +28,7 @@ enum Kind {
     /// A device or a pipe.
     Special(File),
     /// The content goes into `draft` first. `target` is no symbolic link.
-    Regular { draft: NamedTempFile, target: PathBuf },
+    Regular { draft: Draft, target: PathBuf },
 }
 
 impl OutputFile {
@@ -44,7 +47,7 @@ impl OutputFile {
     pub fn writer(&self) -> io::Result<tokio::fs::File> {
         match &self.0 {
             Kind::Special(file) => file.try_clone().map(Into::into),
-            Kind::Regular { draft, .. } => draft.as_file().try_clone().map(Into::into),
+            Kind::Regular { draft, .. } => draft.file().try_clone().map(Into::into),
         }
     }
 
@@ -62,21 +65,15 @@ impl Kind {
             found => found.is_some(),
         };
         let target = follow_links(path);
-        let directory =
-            target.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."));
-
-        let mut builder = tempfile::Builder::new();
-        builder.prefix(".sinew-");
         if !exists {
-            let draft = builder.permissions(Permissions::from_mode(0o666)).tempfile_in(directory)?;
-            return Ok(Self::Regular { draft, target });
+            return Ok(Self::Regular { draft: Draft::beside(&target, 0o666)?, target });
         }
 
         // A rename would replace a file that the user may not write.
         rustix::fs::access(&target, Access::WRITE_OK)?;
 
         // This draft is private. The user may be allowed to write the file, but not its directory.
-        let draft = builder.tempfile_in(directory).or_else(|_| builder.tempfile())?;
+        let draft = Draft::beside(&target, 0o600).or_else(|_| Draft::elsewhere())?;
         Ok(Self::Regular { draft, target })
     }
 }
@@ -96,22 +93,19 @@ fn follow_links(path: &Path) -> PathBuf {
     std::iter::successors(Some(path.to_owned()), next).take(41).last().unwrap_or_default()
 }
 
-fn put_in_place(mut draft: NamedTempFile, target: &Path) -> io::Result<()> {
-    draft.as_file().sync_all()?;
-    let Some(old) = metadata(target)? else { return Ok(draft.persist(target).map(drop)?) };
+fn put_in_place(mut draft: Draft, target: &Path) -> io::Result<()> {
+    draft.file().sync_all()?;
+    let Some(old) = metadata(target)? else { return draft.rename(target) };
 
     // A rename is atomic, and also replaces a program that is running. It fails for a file that is a mount point.
-    if make_alike(draft.as_file(), target, &old).unwrap_or(false) {
-        match draft.persist(target) {
-            Ok(_) => return Ok(()),
-            Err(failed) => draft = failed.file,
-        }
+    if make_alike(draft.file(), target, &old).unwrap_or(false) && draft.rename(target).is_ok() {
+        return Ok(());
     }
 
     // Not truncated first, so that the old file's space cannot be lost to another writer.
     let mut file = OpenOptions::new().write(true).open(target)?;
-    draft.rewind()?;
-    let len = io::copy(draft.as_file_mut(), &mut file)?;
+    draft.file().rewind()?;
+    let len = io::copy(&mut draft.file(), &mut file)?;
     file.set_len(len)?;
     file.sync_all()
 }
@@ -142,8 +136,10 @@ fn attributes(file: &File) -> BTreeMap<Vec<u8>, Vec<u8>> {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::{FileTypeExt, symlink};
+    use std::fs::Permissions;
+    use std::os::unix::fs::{FileTypeExt, PermissionsExt, symlink};
 
+    use tempfile::NamedTempFile;
     use tokio::io::AsyncWriteExt;
 
     use super::*;
