@@ -68,7 +68,6 @@ class Node:
         self._discarded = self._stranded = 0
         self._pid = os.getpid()
         _session.nodes.add(self)
-        _sigterm.deliver_first()
 
     def __repr__(self) -> str:
         return f"<sinew.Node {self.name} at {self.url}>"
@@ -238,7 +237,14 @@ async def start(style: Style, options: _options.NodeOptions) -> Node:
 async def _start(style: Style, options: _options.NodeOptions, defaults: list[Setting], mesh: list[Setting]) -> Node:
     name = f"python-{os.getpid()}-{next(_numbers)}"
     starting = _native.start_node(name, defaults, options.get("config"), mesh + _given(options))
-    return Node(await style.run(starting), f"memory://{name}")
+    node = Node(await style.run(starting), f"memory://{name}")
+    try:
+        _sigterm.deliver_first()
+    except OSError:
+        # It has got no thread. The node must not keep its ports and its directory from the next attempt.
+        await node._stop(style)
+        raise
+    return node
 
 
 async def wait_for_peers(node: Node, style: Style, count: int) -> None:

@@ -14,15 +14,17 @@ from typing import TYPE_CHECKING, Protocol, TypeVar
 from . import _native, _waiting
 from ._lazy import Module
 from ._log import forward, log, native_level
-from ._waiting import Style, block
+from ._waiting import Style, background_thread, block, sole_reader
 from .errors import ConnectError, Error
 
 if TYPE_CHECKING:
     import asyncio
+    import ctypes
 
     from . import _exit_code, _hooks
     from . import options as _options
 else:
+    ctypes = Module("ctypes")
     _exit_code = Module("._exit_code")
     _options = Module(".options")
 
@@ -66,8 +68,18 @@ class Session:
         self.handler_hooks: list[_hooks.Hook] = []
         self.handler_loop: Callable[[], asyncio.AbstractEventLoop] | None = None
         """Gives a blocking client an event loop for `async def` handlers. Only the fixture for pytest sets it."""
-        self.is_closed = False
+        self._is_closed = False
+        self._pid = os.getpid()
         sessions.add(self)
+
+    @property
+    def is_closed(self) -> bool:
+        """A forked child has nothing to close."""
+        return self._is_closed or self._pid != os.getpid()
+
+    @is_closed.setter
+    def is_closed(self, is_closed: bool) -> None:
+        self._is_closed = is_closed
 
     def fail(self, offer: Offer, error: BaseException) -> None:
         """Lets `Client.wait_closed` raise the error of an offer that has ended in the background."""
@@ -98,20 +110,34 @@ sessions: set[Session] = set()
 nodes: set[Embedded] = set()
 _log: tuple[_native.Source, threading.Thread] | None = None
 _starting = threading.Lock()
+_pid = os.getpid()
+_noticing = threading.Lock()
+_has_fork_handlers = False
 is_ended_by_signal = False
 
 
 def prepare() -> None:
-    """Before the first connection of a process."""
+    """Before each connection."""
     global _log
+    _notice_fork()
+    _add_fork_handlers()
+
     level = native_level()
     with _starting:
         if _log is not None:
             return
         lines = _native.log_lines(f"warn,sinew={level},{_QUIET}")
-        thread = threading.Thread(target=_forward_all, args=(lines,), name="sinew-log", daemon=True)
-        thread.start()
+        read = sole_reader(lines)
+        thread = background_thread("sinew-log", lambda: _forward_all(read))
         _log = lines, thread
+
+    # Not under the lock: this switches to other green threads, and a lock from before gevent's patch would stop all.
+    try:
+        thread.start()
+    except RuntimeError:
+        _log = None
+        raise
+
     # The children of multiprocessing end without `atexit`.
     if is_multiprocessing_child():
         sys.modules["multiprocessing.util"].Finalize(None, _at_exit, exitpriority=0)
@@ -121,8 +147,8 @@ def is_multiprocessing_child() -> bool:
     return "multiprocessing.util" in sys.modules and sys.modules["multiprocessing"].parent_process() is not None
 
 
-def _forward_all(lines: _native.Source) -> None:
-    while line := block(lines.next()):
+def _forward_all(read: Callable[[], tuple[int, str, int] | None]) -> None:
+    while line := read():
         forward(*line)
 
 
@@ -164,6 +190,7 @@ def _close_all(closing: list[Session]) -> Iterator[Error]:
 @atexit.register
 def _at_exit() -> None:
     """Sends what is queued, and stops the nodes. A loss fails the program. Ctrl-C ends the wait."""
+    _notice_fork()
     with contextlib.suppress(KeyboardInterrupt):
         closing = list(sessions)
         sessions.clear()
@@ -181,19 +208,51 @@ def _at_exit() -> None:
                 forward(*line)
             lines.close()
             # A thread that still writes to stderr would abort the interpreter's shutdown.
-            thread.join(1.0)
+            if thread.is_alive():
+                thread.join(1.0)
+
+
+def _add_fork_handlers() -> None:
+    """The C library runs them also if a server such as uWSGI forks without Python's hooks."""
+    global _has_fork_handlers
+    if _has_fork_handlers:
+        return
+
+    # A Python may be built without ctypes.
+    with contextlib.suppress(ImportError, OSError):
+        libc = ctypes.CDLL(None)
+        before, in_child = map(ctypes.c_void_p, _native.fork_handlers())
+        # glibc exports only the function behind `pthread_atfork`, whose fourth argument is a library's handle.
+        if hasattr(libc, "__register_atfork"):
+            _has_fork_handlers = libc["__register_atfork"](before, None, in_child, None) == 0
+        else:
+            _has_fork_handlers = libc.pthread_atfork(before, None, in_child) == 0
+
+
+def _notice_fork() -> None:
+    """Catches up on a fork that has run none of Python's hooks."""
+    if _pid != os.getpid():
+        with _noticing:
+            if _pid != os.getpid():
+                _forget_parent()
+
+
+def _forget_parent() -> None:
+    global _log, _starting, _pid
+    _native.after_fork()
+    _waiting.forget_parent()
+    sessions.clear()
+    nodes.clear()
+    _log, _starting, _pid = None, threading.Lock(), os.getpid()
 
 
 def _in_child() -> None:
-    global _log, _starting
-    _native.after_fork()
-    _native.reset_sigterm()
-    _waiting.forget_parent()
+    global _noticing
+    _noticing = threading.Lock()
+    _waiting.release_parents_ports()
     for node in nodes:
         node._close_inherited()
-    sessions.clear()
-    nodes.clear()
-    _log, _starting = None, threading.Lock()
+    _forget_parent()
 
 
-os.register_at_fork(after_in_child=_in_child)
+os.register_at_fork(before=_notice_fork, after_in_child=_in_child)

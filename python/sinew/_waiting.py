@@ -6,6 +6,7 @@ With `BLOCKING` it blocks the thread instead, so that `finish` can run it withou
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import itertools
 import os
@@ -18,6 +19,7 @@ from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar
 
 from ._lazy import Module
 from ._native import Operation, Port, Source
+from .errors import Forked
 
 if TYPE_CHECKING:
     import asyncio
@@ -40,7 +42,7 @@ _PENDING = object()
 _tokens = itertools.count()
 _loops: dict[asyncio.AbstractEventLoop, _LoopPort] = {}
 # Not one for each thread: a signal handler may wait while the code that it interrupted does.
-_idle_ports: list[tuple[Port, select.poll]] = []
+_idle_ports: list[tuple[Port, _Poller]] = []
 _private_ports: list[Port] = []
 _shared_port: _SharedPort | None = None
 _shared_port_lock = threading.RLock()
@@ -80,10 +82,46 @@ def _port_of(loop: asyncio.AbstractEventLoop) -> _LoopPort:
     return port
 
 
-def _polled_port() -> tuple[Port, select.poll]:
-    (port, descriptor), poller = _new_port(), select.poll()
+class _Poller(Protocol):
+    def poll(self, milliseconds: float | None = None, /) -> list[Any]: ...
+
+
+class _GreenPoller:
+    """eventlet removes `select.poll`. Unlike the real `select`, its own takes descriptors above 1023."""
+
+    def __init__(self, descriptor: int) -> None:
+        self._descriptor = descriptor
+
+    def poll(self, milliseconds: float | None = None) -> list[Any]:
+        return select.select([self._descriptor], [], [], None if milliseconds is None else milliseconds / 1000)[0]
+
+
+def _polled_port() -> tuple[Port, _Poller]:
+    port, descriptor = _new_port()
+    if not hasattr(select, "poll"):
+        return port, _GreenPoller(descriptor)
+
+    poller = select.poll()
     poller.register(descriptor, select.POLLIN)
     return port, poller
+
+
+def background_thread(name: str, work: Callable[[], object]) -> threading.Thread:
+    def run() -> None:
+        try:
+            work()
+        except Forked:
+            _let_end_quietly()
+
+    return threading.Thread(target=run, name=name, daemon=True)
+
+
+def _let_end_quietly() -> None:
+    """For a thread of gevent or eventlet that has lived on in a forked child.
+
+    `threading` has dropped it from its table, and would raise KeyError at its end. This call enters it again.
+    """
+    threading.current_thread()
 
 
 class _SharedPort:
@@ -92,14 +130,19 @@ class _SharedPort:
     def __init__(self) -> None:
         self.port, self.poller = _polled_port()
         self.waiting: dict[int, threading.Event] = {}
-        threading.Thread(target=self._wake, name="sinew", daemon=True).start()
+        background_thread("sinew", self._wake).start()
 
     def _wake(self) -> None:
-        while True:
-            self.poller.poll()
-            for token in self.port.take():
-                if woken := self.waiting.get(token):
-                    woken.set()
+        try:
+            while True:
+                self.poller.poll()
+                for token in self.port.take():
+                    if woken := self.waiting.get(token):
+                        woken.set()
+        finally:
+            # So that the green threads of a forked child get their `Forked`.
+            for woken in list(self.waiting.values()):
+                woken.set()
 
     def block(self, operation: Operation[T]) -> T:
         token = next(_tokens)
@@ -124,7 +167,7 @@ def _get_shared_port() -> _SharedPort:
         return _shared_port
 
 
-def _idle_port() -> tuple[Port, select.poll] | None:
+def _idle_port() -> tuple[Port, _Poller] | None:
     """A port for this thread alone, or None if too many are in use."""
     try:
         return _idle_ports.pop()
@@ -163,16 +206,37 @@ def block(operation: Operation[T]) -> T:
             _idle_ports.append((port, poller))
 
 
+def sole_reader(source: Source) -> Callable[[], Any]:
+    """Like `in_turns`, for one background thread. It takes its port now, so that no later shortage ends that thread.
+
+    It also never wakes without an item: a child that is forked from C hangs if a thread has just asked for the GIL.
+    """
+    port, poller = _polled_port()
+
+    def read() -> Any:
+        operation = source.next()
+        while (item := operation.poll(port, 0)) is operation:
+            poller.poll()
+            port.take()
+        return item
+
+    return read
+
+
 def in_turns(source: Source) -> Callable[[], Any]:
     """A function with which any number of threads wait for the items of a source. It gives None after the last."""
     reading = threading.Lock()
 
     def read() -> Any:
-        # Leaving a ready item to the thread that waits would cost a switch of threads.
-        if (item := source.take()) is not None:
-            return item
-        with reading:
-            return block(source.next())
+        try:
+            # Leaving a ready item to the thread that waits would cost a switch of threads.
+            if (item := source.take()) is not None:
+                return item
+            with reading:
+                return block(source.next())
+        except Forked:
+            _let_end_quietly()
+            return None
 
     return read
 
@@ -289,7 +353,7 @@ class _Blocking:
             time.sleep(seconds)
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> Callable[[], object]:
-        threading.Thread(target=finish, args=(work,), name="sinew", daemon=True).start()
+        background_thread("sinew", lambda: finish(work)).start()
         return lambda: None
 
 
@@ -342,14 +406,28 @@ def when_ready(operation: Operation[object], act: Callable[[], object]) -> Calla
 _pid = os.getpid()
 
 
+def release_parents_ports() -> None:
+    """Right after a fork. Later, the child may have closed these descriptors and given their numbers to other files."""
+    idle = {port for port, _ in _idle_ports}
+    for port, (reader, writer) in list(_descriptors.items()):
+        os.close(writer)
+        if port in idle:
+            os.close(reader)
+            continue
+
+        # A green thread may still wait for it, and gevent aborts if it is closed. An ended pipe wakes that thread.
+        with contextlib.suppress(OSError):
+            ended, other_end = os.pipe()
+            os.close(other_end)
+            os.dup2(ended, reader, inheritable=False)
+            os.close(ended)
+
+
 def forget_parent() -> None:
     """In a forked child. The parent's loops stay referenced: closing one would change the selector that both share."""
     global _pid, _shared_port, _shared_port_lock
     _pid = os.getpid()
     _inherited.append((dict(_loops), set(_tasks)))
-    for pair in list(_descriptors.values()):
-        for descriptor in pair:
-            os.close(descriptor)
     for table in (_loops, _tasks, _idle_ports, _private_ports, _descriptors, _epoll_readers):
         table.clear()
 

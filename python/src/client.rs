@@ -5,13 +5,13 @@ use std::sync::Arc;
 use futures::{FutureExt, StreamExt};
 use pyo3::prelude::*;
 use sinew::Destination;
-use sinew_client::{Builder, ConnectionEvent, FlushError, Reconnect};
+use sinew_client::{Builder, ConnectionEvent, FlushError, Mark, Reconnect};
 
 use crate::arguments::{Options, configure, data, flag, time, unknown};
 use crate::failure::Failure;
 use crate::marks;
 use crate::operation::{Operation, Outcome};
-use crate::process::Owned;
+use crate::process::{Owned, is_exiting};
 use crate::sigterm;
 use crate::source::Source;
 use crate::value::{made, none, value};
@@ -101,6 +101,11 @@ impl Client {
     {
         Operation::new(work(self.sdk()?.clone()))
     }
+
+    fn publish_now(&self, topic: &str, payload: &[u8], mark: Option<Mark>) -> PyResult<bool> {
+        let client = self.sdk()?;
+        Ok(!is_exiting() && client.publish_marked(topic, payload, mark).now_or_never() == Some(Ok(())))
+    }
 }
 
 /// Adds the node's reason to a denial, because it names the line of the access list.
@@ -122,12 +127,12 @@ impl Client {
     /// any error.
     fn try_publish(&self, topic: &str, payload: &Bound<'_, PyAny>) -> PyResult<bool> {
         let Ok(bytes) = data(payload) else { return Ok(false) };
-        Ok(self.sdk()?.publish_marked(topic, bytes, marks::needed(payload)?).now_or_never() == Some(Ok(())))
+        self.publish_now(topic, bytes, marks::needed(payload)?)
     }
 
     /// Like `try_publish`, for a value that Python has encoded.
     fn try_publish_encoded(&self, topic: &str, payload: &[u8], mark: Option<&str>) -> PyResult<bool> {
-        Ok(self.sdk()?.publish_marked(topic, payload, marks::named(mark)).now_or_never() == Some(Ok(())))
+        self.publish_now(topic, payload, marks::named(mark))
     }
 
     fn id(&self) -> PyResult<String> {

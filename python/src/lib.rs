@@ -8,7 +8,9 @@ mod batches;
 mod calls;
 mod client;
 mod demand;
+mod descriptors;
 mod failure;
+mod fork;
 mod lease;
 mod lock;
 mod log;
@@ -58,6 +60,7 @@ mod _native {
         client::{Client, connect},
         command,
         demand::{Demand, follow_demand},
+        fork::{after_fork, fork_handlers},
         lease::Lease,
         lock::{Lock, take_lock},
         log::log_lines,
@@ -66,14 +69,13 @@ mod _native {
         node::{Node, merged_settings, start_node},
         objects::{Objects, open_objects},
         operation::{Operation, Port},
-        process::{after_fork, failing_exit_handler},
+        process::failing_exit_handler,
         pulse::Pulse,
         receipt::{Receipt, store},
         runner::{Attempt, Runner, start_runner},
         schedules::{list_schedules, schedule, unschedule},
         serve::{Call, serve},
         services::{announce, find, lookup, lookup_report, services_report, settle, watch_services},
-        sigterm::reset_sigterm,
         source::Source,
         streams::{Bucket, Stream, list_streams, open_bucket},
         transaction::Transaction,

@@ -11,7 +11,7 @@ use sinew_node::{ConfigError, KEYS, Loaded, Loader, Origin, Settings};
 
 use crate::failure::Failure;
 use crate::operation::Operation;
-use crate::process::Owned;
+use crate::process::{self, Owned};
 use crate::sigterm::{self, Running};
 use crate::value::{made, value};
 
@@ -22,6 +22,8 @@ pub(crate) struct Node {
     data_dir: Option<PathBuf>,
     /// The drain timeout, if the program has set one.
     close_limit: Option<Duration>,
+    /// While it exists, forked children let go of the data directory.
+    _lock: Option<Arc<Path>>,
 }
 
 /// Keys of the configuration, each with the argument that it came from and its values.
@@ -72,7 +74,9 @@ pub(crate) fn start_node(
     let data_dir = settings.data_dir.clone();
     Operation::spawned(async move {
         let node = sinew_node::Node::start_with(settings).await?;
-        Ok(made(move |_| Ok(Node { running: Owned::new(Arc::new(Mutex::new(Some(node))))?, data_dir, close_limit })))
+        let _lock = data_dir.as_ref().and_then(|directory| process::descriptors()?.add_lock(&directory.join("lock")));
+        let running = Arc::new(Mutex::new(Some(node)));
+        Ok(made(move |_| Ok(Node { running: Owned::new(running)?, data_dir, close_limit, _lock })))
     })
 }
 

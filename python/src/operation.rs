@@ -6,7 +6,7 @@ use std::io::{Read, Write};
 use std::os::fd::{AsRawFd, RawFd};
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
-use std::task::{Context, Poll, Wake, Waker};
+use std::task::{Context, Poll, Wake, Waker, ready};
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -41,10 +41,7 @@ impl Operation {
     /// the order of the calls.
     pub(crate) fn started(work: impl Future<Output = Outcome> + Send + 'static) -> PyResult<Self> {
         let mut work = work.boxed();
-        let process = Owned::new(())?;
-        let _runtime = process.enter()?;
-
-        match (&mut work).now_or_never() {
+        match Owned::new(())?.run(|()| (&mut work).now_or_never())? {
             Some(outcome) => Self::new(std::future::ready(outcome)),
             None => Self::spawned(work),
         }
@@ -79,17 +76,20 @@ impl Operation {
     /// The result, or the operation itself if there is none yet. Then `port` reports `token` when to poll again.
     fn poll(slf: &Bound<'_, Self>, port: &Port, token: usize) -> PyResult<Py<PyAny>> {
         let waker = Waker::from(Arc::new(Wakeup { mailbox: Arc::clone(port.0.get()?), token }));
-        let outcome = {
-            let (work, _runtime) = slf.get().0.enter()?;
+        let polled = slf.get().0.run(|work| {
             let mut work = work.lock();
-            let future = work.as_mut().ok_or_else(|| Failure::new("Error", "the operation has ended"))?;
-            let Poll::Ready(outcome) = future.poll_unpin(&mut Context::from_waker(&waker)) else {
-                return Ok(slf.clone().into_any().unbind());
+            let Some(future) = work.as_mut() else {
+                return Poll::Ready(Err(Failure::new("Error", "the operation has ended")));
             };
+            let outcome = ready!(future.poll_unpin(&mut Context::from_waker(&waker)));
             *work = None;
-            outcome
-        };
-        outcome?(slf.py())
+            Poll::Ready(outcome)
+        })?;
+
+        match polled {
+            Poll::Ready(outcome) => outcome?(slf.py()),
+            Poll::Pending => Ok(slf.clone().into_any().unbind()),
+        }
     }
 
     fn cancel(&self) {
@@ -102,12 +102,12 @@ impl Operation {
     fn limit(&self, timeout: &Bound<'_, PyAny>) -> PyResult<()> {
         let limit = time(timeout)?;
         let late = move |_| Err(Failure::new("TimedOut", format!("timed out after {limit:?}")));
-        let (work, _runtime) = self.0.enter()?;
-        let mut work = work.lock();
-        *work = work
-            .take()
-            .map(|work| tokio::time::timeout(limit, work).map(move |done| done.unwrap_or_else(late)).boxed());
-        Ok(())
+        self.0.run(|work| {
+            let mut work = work.lock();
+            *work = work
+                .take()
+                .map(|work| tokio::time::timeout(limit, work).map(move |done| done.unwrap_or_else(late)).boxed());
+        })
     }
 }
 

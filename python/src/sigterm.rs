@@ -79,8 +79,7 @@ pub(crate) fn postpone_for_client() -> Option<TaskTrackerToken> {
 }
 
 /// Called in a forked child, which has no nodes yet.
-#[pyfunction]
-pub(crate) fn reset_sigterm() {
+pub(crate) fn forget_parent() {
     if let Some(inherited) = WATCH.swap(None) {
         std::mem::forget(inherited);
         ENDS_AT_ONCE.store(true, Ordering::SeqCst);
