@@ -19,9 +19,12 @@ declare -A covers=(
   ['login in a browser']='tests/browser examples/login typescript/src typescript/compile.js typescript/short-names.js crates/gateway/admission/src crates/gateway/peers/src/access'
   ['TypeScript in a browser']='tests/browser typescript/src typescript/compile.js typescript/short-names.js typescript/package.json crates/gateway/peers/src/accept
     crates/adapters/protocols/src/http'
-  ['OpenAPI description']='.ci/http crates/adapters/protocols/src/http crates/gateway/survey/src'
+  ['OpenAPI description']='.ci/http crates/adapters/protocols/src/http crates/gateway/survey/src tests/generated node/src/commands/openapi.rs
+    python/sinew/_schema.py'
   ['alerts fire and clear']='docs/operating/prometheus crates/monitoring/observe/src crates/node/src/metrics.rs crates/node/src/health'
   ['exits of Python programs']='.ci/wheel python/sinew python/src python/tests/test_process.py'
+  ['application hosts']='.ci/hosts tests/hosts python/sinew python/src .ci/nextjs tests/nextjs typescript/src typescript/package.json
+    typescript/compile.js typescript/short-names.js docs/guides/typescript.md'
   ['soak']='benches/soak benches/soak.rs benches/suite crates/messaging/pubsub/src crates/messaging/services/src crates/mesh/join/src crates/gateway/admission/src crates/gateway/peers/src'
   ['benchmark with embedded nodes']='benches/compare benches/suite node/src/commands/bench crates/base/link/src/memory.rs'
   ['access under faults']='.ci/access benches/suite crates/base/access/src crates/mesh/join/src crates/gateway/admission/src crates/gateway/peers/src/access crates/node/src/access
