@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use rand::RngExt;
 use rand::seq::IndexedRandom;
-use sinew_client::{Announcement, Client, Service};
+use sinew_client::{Announcement, Client, FlushError, Service};
 use tokio::time::{sleep, timeout};
 
 use super::roaming::{Loss, Way};
@@ -124,7 +124,12 @@ async fn withdraw(client: &Client, announcement: Announcement) -> Result<()> {
 
     loop {
         let before = client.connection();
-        client.flush().await?;
+        match client.flush().await {
+            // The story itself breaks the visitor's connections.
+            Err(FlushError::Disconnected { .. }) => continue,
+            flushed => flushed?,
+        }
+
         if let Some(connection) = client.connection().filter(|after| Some(after) == before.as_ref()) {
             note(format_args!("{name} is withdrawn"));
             withdrawn(&name, Some((connection.node, now())));
