@@ -39,6 +39,18 @@ pub(crate) fn split<F>(mut text: &str, field: impl Fn(&str) -> Option<F>, known:
     Ok(parts)
 }
 
+/// Removes the spaces within placeholders, which a topic may not have.
+pub(crate) fn compact(mut text: &str) -> String {
+    let mut compact = String::new();
+    while let Some((before, rest)) = text.split_once("{{")
+        && let Some((name, rest)) = rest.split_once("}}")
+    {
+        compact.extend([before, "{{", &name.replace(char::is_whitespace, ""), "}}"]);
+        text = rest;
+    }
+    compact + text
+}
+
 /// The current time in RFC 3339, UTC, with milliseconds.
 pub(crate) fn timestamp() -> String {
     humantime::format_rfc3339_millis(SystemTime::now()).to_string()

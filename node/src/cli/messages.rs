@@ -8,7 +8,7 @@ use sinew_core::Interval;
 use sinew_node::parse_duration;
 
 use super::streams::Replay;
-use super::values::{parse_count, parse_header, parse_pattern, parse_rate, parse_short_header, parse_topic};
+use super::values::{parse_count, parse_header, parse_pattern, parse_rate, parse_short_header, parse_topic_template};
 use crate::template::{Part, split};
 
 // clap replaces an n in braces with a line break, hence the spaces in that placeholder.
@@ -30,7 +30,7 @@ Examples:
 #[command(after_help = PUB_HELP)]
 pub(crate) struct Publish {
     /// Topic: tokens separated by dots
-    #[arg(value_parser = parse_topic)]
+    #[arg(value_parser = parse_topic_template)]
     pub(crate) topic: String,
     /// Payload as text, or - to read standard input; empty when left out, which --retain does not allow
     #[arg(conflicts_with = "file", allow_negative_numbers = true)]

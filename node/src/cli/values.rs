@@ -11,6 +11,11 @@ pub(super) fn parse_topic(text: &str) -> Result<String, NameError> {
     validate_topic(text).map(|()| text.to_owned())
 }
 
+/// A topic that may have placeholders. The command checks it again, once it knows whether to expand them.
+pub(super) fn parse_topic_template(text: &str) -> Result<String, NameError> {
+    validate_topic(&crate::template::compact(text)).map(|()| text.to_owned())
+}
+
 pub(super) fn parse_pattern(text: &str) -> Result<String, String> {
     Pattern::parse(text).map(|pattern| pattern.to_string()).map_err(|error| match text.strip_suffix('.') {
         // The shell leaves `sensors.` of an unquoted `sensors.>`.

@@ -24,7 +24,7 @@ use super::{hints, lines, on_demand, payload};
 use crate::cli::{Common, Level, Publish};
 use crate::exit::{Code, code_of, failure};
 use crate::output::Output;
-use crate::template::Template;
+use crate::template::{self, Template};
 
 /// The maximum number of publishes that wait for a result.
 const IN_FLIGHT: usize = 256;
@@ -40,6 +40,9 @@ type Payloads = BoxStream<'static, io::Result<Bytes>>;
 
 pub(crate) async fn run(mut publish: Publish, common: Common, output: Output) -> anyhow::Result<Code> {
     publish.lines |= publish.on_demand;
+    if publish.template {
+        publish.topic = template::compact(&publish.topic);
+    }
     check(&publish, &common)?;
     publish.retain |= publish.clear;
     if let Some(hint) = hints::of_levels(&publish.topic) {
@@ -120,6 +123,9 @@ async fn payloads(publish: &Publish, output: Output) -> anyhow::Result<Payloads>
 
 /// Rejects contradictory flags before anything is sent.
 fn check(publish: &Publish, common: &Common) -> anyhow::Result<()> {
+    if let Err(error) = sinew_topic::validate_topic(&publish.topic) {
+        return Err(failure(Code::Usage, format!("{error}; add --template to expand {{{{...}}}}")));
+    }
     if publish.lines && publish.payload.as_ref().is_some_and(|payload| payload != "-") {
         let flag = if publish.on_demand { "--on-demand" } else { "--lines" };
         return Err(failure(Code::Usage, format!("{flag} reads standard input or --file: leave out the payload")));
