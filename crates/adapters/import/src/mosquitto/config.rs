@@ -98,6 +98,8 @@ struct Section {
     host: Option<String>,
     interface: Option<String>,
     all_addresses: Option<&'static str>,
+    /// Whether it is the listener of `port` and `bind_address`, which has no `listener` line.
+    is_default: bool,
     is_websocket: bool,
     is_left_out: bool,
     id_is_user: bool,
@@ -307,7 +309,7 @@ impl Config {
             self.security().allow_anonymous.get_or_insert_with(|| (true, file.clone()));
             self.sections.push(Section { at: Some(file.clone()), host: Some("127.0.0.1".to_owned()), ..self.default });
         } else if self.default.at.is_some() && self.sections.iter().all(|section| section.port != Some(port)) {
-            self.sections.insert(0, self.default);
+            self.sections.insert(0, Section { is_default: true, ..self.default });
         } else {
             // Leaving these out could open a listener that they were meant to close.
             let plugin = self.default.plugins.first().map(|position| &self.plugins.get(*position).at);
@@ -346,6 +348,10 @@ impl Config {
             let positions = self.global_plugins.iter().chain(&section.plugins);
             let plugins = positions.map(|position| self.plugins.get(*position));
             section.security.add_plugins(plugins, section.uses_identity || section.uses_subject)?;
+
+            if self.per_listener && section.is_default {
+                section.default_to_anonymous(plan);
+            }
         }
 
         self.sections.into_iter().map(|section| section.finish(file)).collect()
@@ -353,6 +359,18 @@ impl Config {
 }
 
 impl Section {
+    /// With `per_listener_settings`, Mosquitto 2.0 leaves out this one listener when it turns `allow_anonymous` off.
+    fn default_to_anonymous(&mut self, plan: &mut Plan) {
+        let (None, Some(at)) = (&self.security.allow_anonymous, &self.at) else { return };
+
+        if self.security.password_file.is_some() || self.security.has_plugin {
+            let text = "Mosquitto 2.0 also admits clients without a login here; add allow_anonymous true to keep that";
+            plan.differs(at, text);
+        } else {
+            self.security.allow_anonymous = Some((true, at.clone()));
+        }
+    }
+
     fn finish(self, file: &Place) -> Result<Entrance, Error> {
         let at = self.at.unwrap_or_else(|| file.clone());
         let login: &[&str] = match (self.uses_identity, self.uses_subject) {

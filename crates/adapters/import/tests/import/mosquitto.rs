@@ -119,6 +119,21 @@ fn an_anonymous_listener_does_not_open_one_that_asks_for_a_login() {
 }
 
 #[test]
+fn the_default_listener_admits_anonymous_clients_if_it_has_its_own_settings_and_no_passwords() {
+    let import = |own: &str| {
+        let main = format!("per_listener_settings true\nport 1883\n{own}\nlistener 1884\npassword_file passwd");
+        plan(&[("a.conf", main), ("passwd", format!("a:{HASH}"))])
+    };
+    let guest = |own| Node::new(&import(own)).admit(Login::Anonymous, Origin::Plaintext);
+
+    assert!(guest("").is_some_and(|guest| guest.may_enter("mqtt", 1883) && !guest.may_enter("mqtt", 1884)));
+    assert!(guest("allow_anonymous false").is_none() && guest("password_file passwd").is_none());
+
+    let remarks = import("password_file passwd").remarks;
+    assert!(remarks.iter().any(|remark| remark.to_string().contains("a.conf:2: Mosquitto 2.0 also admits")));
+}
+
+#[test]
 fn a_password_of_a_loopback_listener_does_not_work_from_elsewhere() {
     let user = |main: &str| Node::new(&plan(&[("a.conf", main), ("passwd", &format!("a:{HASH}"))]));
     let login = Login::Secret { name: "a", secret: "open sesame" };
