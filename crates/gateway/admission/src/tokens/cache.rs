@@ -1,5 +1,6 @@
 //! Keeps the keys of one provider current. While it does not answer, the last ones stay.
 
+use std::io;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
@@ -18,6 +19,9 @@ const RETRY: Duration = Duration::from_secs(10);
 
 /// The least time between two fetches, however many tokens with unknown keys arrive.
 const PAUSE: Duration = Duration::from_secs(2);
+
+/// A provider that is starting may publish no key for a moment. Only after this time has it withdrawn them all.
+const EMPTY_GRACE: Duration = Duration::from_secs(60);
 
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -42,6 +46,8 @@ struct Known {
     /// When the last finished fetch began.
     asked: Option<Instant>,
     has_failed: bool,
+    /// When the provider began to publish a set without keys.
+    empty_since: Option<Instant>,
 }
 
 impl KeyCache {
@@ -93,6 +99,17 @@ impl Known {
         }
     }
 
+    /// Takes a fetched set, unless it has only just become empty.
+    fn take(&mut self, keys: Vec<Key>, asked: Instant) -> io::Result<()> {
+        self.empty_since = keys.is_empty().then(|| self.empty_since.unwrap_or(asked));
+        if !self.keys.is_empty() && self.empty_since.is_some_and(|since| asked < since + EMPTY_GRACE) {
+            return Err(io::Error::other("its JWK Set has no key that this node can use"));
+        }
+
+        self.replace(keys);
+        Ok(())
+    }
+
     /// A key that stays keeps its [`Signer`], on which the connections of its tokens depend.
     fn replace(&mut self, keys: Vec<Key>) {
         let old = std::mem::take(&mut self.keys);
@@ -109,26 +126,47 @@ async fn refresh(provider: Arc<Provider>, known: watch::Sender<Known>, wanted: A
         let asked = Instant::now();
         let fetched = timeout(FETCH_TIMEOUT, fetch::keys(&provider)).await.unwrap_or_else(|late| Err(late.into()));
 
-        let has_failed = fetched.is_err();
         known.send_modify(|known| {
-            match &fetched {
+            let taken = fetched.and_then(|keys| known.take(keys, asked));
+            match &taken {
                 Err(error) if !known.has_failed => {
                     warn!(target: crate::LOG_TARGET, issuer, %error, "cannot fetch the keys of an issuer")
                 }
-                Ok(_) if known.has_failed => info!(target: crate::LOG_TARGET, issuer, "the issuer answers again"),
+                Ok(()) if known.has_failed => info!(target: crate::LOG_TARGET, issuer, "the issuer answers again"),
                 _ => {}
             }
-            if let Ok(keys) = fetched {
-                known.replace(keys);
-            }
             known.asked = Some(asked);
-            known.has_failed = has_failed;
+            known.has_failed = taken.is_err();
         });
         if matches!(provider.keys, Keys::Listed(_)) {
             return;
         }
 
         sleep(PAUSE).await;
-        let _due = timeout(if has_failed { RETRY } else { REFRESH }, wanted.notified()).await;
+        let pause = if known.borrow().has_failed { RETRY } else { REFRESH };
+        let _due = timeout(pause, wanted.notified()).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_a_set_that_stays_empty_withdraws_the_keys() {
+        let keys = || Vec::from_iter(Key::from_jwk(&json!({"kty": "OKP", "crv": "Ed25519", "x": "AAAA"})));
+        let (mut known, start) = (Known::default(), Instant::now());
+        known.take(keys(), start).unwrap();
+        let signer = Arc::downgrade(&known.keys[0].1);
+
+        assert!(known.take(Vec::new(), start).is_err());
+        known.take(keys(), start + RETRY).unwrap();
+        assert!(known.take(Vec::new(), start + EMPTY_GRACE).is_err());
+        assert_eq!(signer.strong_count(), 1);
+
+        known.take(Vec::new(), start + 2 * EMPTY_GRACE).unwrap();
+        assert_eq!(signer.strong_count(), 0);
     }
 }

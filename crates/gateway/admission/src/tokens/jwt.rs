@@ -177,12 +177,22 @@ impl Key {
         let bytes = |field: &str| BASE64.decode(text(field)?).ok();
 
         // Java puts a zero byte in front of a modulus, with which ring would accept no signature.
-        let number = |field: &str| Some(bytes(field)?.into_iter().skip_while(|byte| *byte == 0).collect());
+        let number = |field: &str| Some(bytes(field)?.into_iter().skip_while(|byte| *byte == 0).collect::<Vec<u8>>());
+
+        // Keycloak has published coordinates in the same way, and without their own leading zeros.
+        let point = |size: usize| {
+            let padded = |field: &str| {
+                let number = number(field)?;
+                Some([vec![0; size.checked_sub(number.len())?], number].concat())
+            };
+            Some(KeyBytes::Ecdsa([vec![4], padded("x")?, padded("y")?].concat()))
+        };
 
         let key = match (text("kty")?, text("crv")) {
             _ if text("use").is_some_and(|purpose| !matches!(purpose, "sig" | "jwt-svid")) => return None,
             ("RSA", _) => KeyBytes::Rsa(RsaPublicKeyComponents { n: number("n")?, e: number("e")? }),
-            ("EC", Some("P-256" | "P-384")) => KeyBytes::Ecdsa([vec![4], bytes("x")?, bytes("y")?].concat()),
+            ("EC", Some("P-256")) => point(32)?,
+            ("EC", Some("P-384")) => point(48)?,
             ("OKP", Some("Ed25519")) => KeyBytes::Ed25519(bytes("x")?),
             _ => return None,
         };
@@ -219,5 +229,24 @@ impl KeyBytes {
 impl std::fmt::Debug for Key {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "Key({})", self.jwk["kid"])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_coordinate_may_have_too_few_or_too_many_leading_zeros() {
+        let point = |x: &[u8], y: &[u8]| {
+            let jwk = json!({"kty": "EC", "crv": "P-256", "x": BASE64.encode(x), "y": BASE64.encode(y)});
+            if let KeyBytes::Ecdsa(point) = Key::from_jwk(&jwk)?.key { Some(point) } else { None }
+        };
+
+        let signed = [&[0][..], &[200; 32]].concat();
+        assert_eq!(point(&[7; 31], &signed), Some([&[4, 0][..], &[7; 31], &[200; 32]].concat()));
+        assert_eq!(point(&[7; 33], &signed), None);
     }
 }
