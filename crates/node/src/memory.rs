@@ -28,8 +28,23 @@ pub(crate) fn available() -> Option<u64> {
     static AVAILABLE: OnceLock<Option<u64>> = OnceLock::new();
     *AVAILABLE.get_or_init(|| {
         let limits = MEMORY.read().into_iter().filter_map(|text| limit(&text));
-        limits.chain(machine(&fs::read_to_string("/proc/meminfo").unwrap_or_default())).min()
+
+        // The file comes first, because in an LXC container only the file has the container's share.
+        let machine = machine(&fs::read_to_string("/proc/meminfo").unwrap_or_default()).or_else(reported_by_kernel);
+        limits.chain(machine).min()
     })
+}
+
+/// The memory of the machine, for a service whose `/proc` has only the processes.
+#[cfg(target_os = "linux")]
+fn reported_by_kernel() -> Option<u64> {
+    let info = rustix::system::sysinfo();
+    u64::try_from(u128::from(info.totalram) * u128::from(info.mem_unit)).ok()
+}
+
+#[cfg(not(target_os = "linux"))]
+const fn reported_by_kernel() -> Option<u64> {
+    None
 }
 
 /// The available memory, if it is so little that defaults are scaled down.
