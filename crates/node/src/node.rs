@@ -85,6 +85,9 @@ impl Node {
         config.validate()?;
         warn_if_unoptimised();
         log_memory(&config);
+        if let Some(dir) = config.data_dir_without_socket() {
+            info!(data_dir = %dir.display(), "the path is too long for a Unix socket, so the node has only its ports");
+        }
         let (storage, (access, config)) = open_storage(config).await?;
         let peer = storage.identity.peer_id();
         let mut monitoring = Monitoring::new(&config, peer);

@@ -55,8 +55,19 @@ impl Settings {
         let host = || "127.0.0.1".to_owned();
         let mut listeners =
             vec![Address::Quic { host: host(), port: DEFAULT_PORT }, Address::Tls { host: host(), port: DEFAULT_PORT }];
-        listeners.extend(self.data_dir.as_deref().map(|dir| socket_in(dir, SOCKET_NAME)));
+        listeners.extend(self.default_socket());
         listeners
+    }
+
+    /// The socket in the data directory, unless its path would be too long.
+    pub(super) fn default_socket(&self) -> Option<Address> {
+        socket_in(self.data_dir.as_deref()?, SOCKET_NAME)
+    }
+
+    /// The data directory of a daemon, if its path is too long for a socket.
+    pub(crate) fn data_dir_without_socket(&self) -> Option<&Path> {
+        let has_socket = self.listeners().iter().any(|address| matches!(address, Address::Unix(_)));
+        self.data_dir.as_deref().filter(|_| !has_socket && !self.is_embedded() && self.default_socket().is_none())
     }
 
     /// The mesh listeners that the node opens; empty for a standalone node. A node with only `memory://` listeners is
@@ -70,9 +81,9 @@ impl Settings {
     /// Where a local backup reaches a daemon whose `listen` lacks the usual socket.
     pub(crate) fn backup_listener(&self) -> Option<Address> {
         let data_dir = self.data_dir.as_deref().filter(|_| !self.is_embedded())?;
-        let usual = [socket_in(data_dir, SOCKET_NAME), Address::Unix(data_dir.join(SOCKET_NAME))];
-        let has_usual = self.listeners().iter().any(|address| usual.contains(address));
-        (!has_usual).then(|| socket_in(data_dir, BACKUP_SOCKET_NAME))
+        let usual = [self.default_socket(), Some(Address::Unix(data_dir.join(SOCKET_NAME)))];
+        let has_usual = self.listeners().into_iter().any(|address| usual.contains(&Some(address)));
+        socket_in(data_dir, BACKUP_SOCKET_NAME).filter(|_| !has_usual)
     }
 
     /// Whether the node has clients in its own process.
@@ -92,9 +103,9 @@ impl Settings {
 }
 
 /// The socket in a data directory. Its path is absolute so that clients can use the URL, unless that is too long.
-fn socket_in(data_dir: &Path, name: &str) -> Address {
+/// `None` if the path as given is too long as well.
+fn socket_in(data_dir: &Path, name: &str) -> Option<Address> {
     let path = data_dir.join(name);
-    Address::Unix(
-        std::path::absolute(&path).ok().filter(|full| full.as_os_str().len() <= MAX_SOCKET_PATH).unwrap_or(path),
-    )
+    let mut paths = std::path::absolute(&path).into_iter().chain([path]);
+    paths.find(|path| path.as_os_str().len() <= MAX_SOCKET_PATH).map(Address::Unix)
 }

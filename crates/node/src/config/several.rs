@@ -28,7 +28,7 @@ impl Settings {
                 let defaults = Self { listen: None, data_dir: None, ..self.clone() }.listeners();
                 let shifted = defaults.iter().map(|address| nth_address(address, index));
                 let mut listen = shifted.collect::<Result<Vec<_>, _>>()?;
-                listen.extend(config.data_dir.as_ref().map(|dir| Address::Unix(dir.join(super::SOCKET_NAME))));
+                listen.extend(config.default_socket());
                 Some(listen)
             }
         };
