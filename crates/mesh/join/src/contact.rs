@@ -35,7 +35,9 @@ pub fn invite_addresses(text: &str) -> Result<Vec<Address>, AddressError> {
     if text.contains("://") {
         return Ok(vec![text.parse()?]);
     }
-    let host = if text.parse::<std::net::Ipv6Addr>().is_ok() { format!("[{text}]") } else { text.to_owned() };
+    let without_interface = text.split_once('%').map_or(text, |(ip, _)| ip);
+    let host =
+        if without_interface.parse::<std::net::Ipv6Addr>().is_ok() { format!("[{text}]") } else { text.to_owned() };
     ["quic", "tls"].iter().map(|scheme| format!("{scheme}://{host}").parse()).collect()
 }
 

@@ -1,6 +1,7 @@
 //! Validation and inspection of multiaddresses.
 
-use std::net::{IpAddr, SocketAddr};
+use std::borrow::Cow;
+use std::net::{IpAddr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 
 use libp2p::multiaddr::Protocol;
 use libp2p::{Multiaddr, PeerId};
@@ -129,7 +130,7 @@ pub fn is_public_address(text: &str) -> bool {
         _ if is_relayed(&address) => false,
         Some(Protocol::Ip4(ip)) => is_global(ip.into()),
         Some(Protocol::Ip6(ip)) => is_global(ip.into()),
-        Some(Protocol::Dns(_) | Protocol::Dns4(_) | Protocol::Dns6(_)) => true,
+        Some(Protocol::Dns(_) | Protocol::Dns4(_) | Protocol::Dns6(_)) => zoned(&address).is_none(),
         _ => false,
     }
 }
@@ -152,7 +153,24 @@ pub(crate) fn ip(address: &Multiaddr) -> Option<IpAddr> {
         _ if is_web(address) => None,
         Some(Protocol::Ip4(ip)) => Some(ip.into()),
         Some(Protocol::Ip6(ip)) => Some(ip.into()),
-        _ => None,
+        _ => zoned(address).map(|(ip, _)| ip.into()),
+    }
+}
+
+/// A link-local IPv6 address with its interface, such as `fe80::1%eth0`, and that text. It stands in the place of a name,
+/// because `/ip6` has no room for the interface.
+fn zoned(address: &Multiaddr) -> Option<(Ipv6Addr, Cow<'_, str>)> {
+    let (Protocol::Dns(host) | Protocol::Dns6(host)) = address.iter().next()? else { return None };
+    let ip = host.split_once('%')?.0.parse().ok().filter(Ipv6Addr::is_unicast_link_local)?;
+    Some((ip, host))
+}
+
+/// The address's IP address, with its interface if it has one, and this port.
+fn at_port(address: &Multiaddr, port: u16) -> Option<SocketAddr> {
+    match zoned(address) {
+        // The C library only looks up the number of the interface, and asks no name server.
+        Some((_, host)) => (&*host, port).to_socket_addrs().ok()?.next(),
+        None => Some(SocketAddr::new(ip(address)?, port)),
     }
 }
 
@@ -175,7 +193,7 @@ pub(crate) fn is_local_only(address: &Multiaddr) -> bool {
     match address.iter().next() {
         Some(Protocol::Ip4(ip)) => ip.is_unspecified(),
         Some(Protocol::Ip6(ip)) => ip.is_unspecified() || ip.is_unicast_link_local(),
-        _ => false,
+        _ => zoned(address).is_some(),
     }
 }
 
@@ -188,7 +206,7 @@ pub(crate) fn is_quic(address: &Multiaddr) -> bool {
 pub(crate) fn quic_socket(address: &Multiaddr) -> Option<SocketAddr> {
     let mut parts = address.iter().skip(1);
     match (parts.next()?, parts.next()?) {
-        (Protocol::Udp(port), Protocol::QuicV1) => Some(SocketAddr::new(ip(address)?, port)),
+        (Protocol::Udp(port), Protocol::QuicV1) => at_port(address, port),
         _ => None,
     }
 }
@@ -203,7 +221,7 @@ pub(crate) fn socket(address: &Multiaddr) -> Option<(Transport, SocketAddr)> {
         [Protocol::Tcp(port)] | [Protocol::Tcp(port), Protocol::P2p(_)] => (Transport::Tls, port),
         _ => return None,
     };
-    Some((transport, SocketAddr::new(ip(address)?, port)))
+    Some((transport, at_port(address, port)?))
 }
 
 /// The transport and socket of a multiaddress that is direct and has an IP address. [`Transport::Tls`] stands for TCP.
@@ -221,7 +239,8 @@ pub(crate) fn of_socket(transport: Transport, socket: SocketAddr) -> Multiaddr {
 
 /// Whether the host is a DNS name to resolve before the dial. A WebSocket needs the name itself.
 pub(crate) fn has_name(address: &Multiaddr) -> bool {
-    !is_web(address) && matches!(address.iter().next(), Some(Protocol::Dns(_) | Protocol::Dns4(_) | Protocol::Dns6(_)))
+    let is_name = matches!(address.iter().next(), Some(Protocol::Dns(_) | Protocol::Dns4(_) | Protocol::Dns6(_)));
+    is_name && !is_web(address) && zoned(address).is_none()
 }
 
 #[cfg(test)]

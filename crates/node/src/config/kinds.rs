@@ -293,7 +293,8 @@ fn parse_port(text: &str) -> Result<Option<u16>, String> {
 
 /// Like [`multiaddresses`], but a host needs no port.
 fn at_mesh_port(text: &str) -> Vec<String> {
-    let with_port = format!("{text}:{}", sinew_overlay::DEFAULT_PORT);
+    let host = if text.contains('%') && !text.starts_with('[') { format!("[{text}]") } else { text.to_owned() };
+    let with_port = format!("{host}:{}", sinew_overlay::DEFAULT_PORT);
     let is_host = !text.contains('/') && format!("quic://{with_port}").parse::<Address>().is_ok();
     multiaddresses(if is_host { &with_port } else { text })
 }
