@@ -18,6 +18,7 @@ mod output_file;
 mod runtime;
 mod stdout;
 mod supervisor;
+mod tcp;
 mod template;
 mod trace;
 

@@ -252,7 +252,8 @@ impl Builder {
     }
 
     /// The time allowed for each server: dialling, authentication and the node's welcome. A far server that has
-    /// answered the dial gets at least six round trips. Default 5 s.
+    /// answered the dial gets at least six round trips. The lookup of a host name comes on top, and may take up to 15 s.
+    /// Default 5 s.
     pub const fn connect_timeout(mut self, limit: Duration) -> Self {
         self.config.connect_timeout = limit;
         self

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use sinew_link::{Address, AddressError};
+use sinew_link::{Address, AddressError, look_up};
 use sinew_wire::{Cause, NodeAddresses};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -289,7 +289,10 @@ impl Search {
 
     fn dial(&mut self, server: Address) {
         let connector = Arc::clone(&self.connector);
-        self.dials.spawn(async move { establish(&connector, &server).await });
+        self.dials.spawn(async move {
+            look_up(&server).await?;
+            establish(&connector, &server).await
+        });
     }
 
     async fn first(&mut self) -> Result<Established, ConnectError> {

@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use sinew_link::ResolverStats;
 use sinew_observe::Readings;
 
 use crate::handles::Handles;
@@ -28,6 +29,14 @@ pub(crate) fn register(handles: &Handles, readings: &Readings, pool_max: u64) {
         ["sinew", "nats", "mqtt", "http"].map(|name| ([name.to_owned()], gateway.client_count_of(name) as u64)).to_vec()
     });
     readings.gauges_by("protocol_clients", "Clients connected, by protocol", ["protocol"], by_protocol);
+    readings.gauges("resolver_now", "Host names that are remembered, and that are being looked up", || {
+        let ResolverStats { names, running, .. } = ResolverStats::read();
+        vec![("names", names), ("running", running)]
+    });
+    readings.counters("resolver", "Lookups of host names that have failed, and uses of a last answer", || {
+        let ResolverStats { failed, last_answers, .. } = ResolverStats::read();
+        vec![("failed", failed), ("last_answers", last_answers)]
+    });
 
     let Some(others @ Others { overlay, mesh, .. }) = &realm.others else { return };
     let commands = reader(overlay, |o| o.status().commands_queued as u64);

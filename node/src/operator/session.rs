@@ -127,6 +127,8 @@ impl Connector {
 
         let attempt = |(delay, server, found)| async move {
             sleep(delay).await;
+            sinew_link::look_up(&server).await?;
+
             let contact = timeout(self.timeout + REQUEST_TIME, self.contact(&server, found, spread.clone())).await;
             contact.unwrap_or_else(|_| Err(anyhow!("{server} does not answer")))
         };

@@ -16,10 +16,11 @@ use crate::address::WebAddress;
 use crate::carrier::Carrier;
 use crate::quic::Mark;
 use crate::race::{ATTEMPT_DELAY, race};
+use crate::resolver::resolve;
 use crate::tls::Credentials;
 #[cfg(unix)]
 use crate::unix_auth::Binding;
-use crate::web::dial::{Plane, open_websocket};
+use crate::web::dial::{Plane, first_host, open_websocket};
 use crate::{Address, DialError, Identity, Link, LinkConfig, LinkError, memory, quic, socket, tcp};
 
 /// A QUIC handshake ends within this many of TCP's round trips, even if its larger packets wait in a queue.
@@ -78,6 +79,21 @@ impl DialProgress {
     }
 }
 
+/// Waits until the name that a dial of `address` needs is [resolved](resolve). Cancel safe.
+///
+/// Call it just before a dial that has a timeout of its own, so that a slow name server does not use up that time.
+pub async fn look_up(address: &Address) -> Result<(), DialError> {
+    let host = match (address.web(), address) {
+        (Some(target), _) => first_host(target),
+        (None, Address::Quic { host, .. } | Address::Tls { host, .. }) => Some(host.clone()),
+        (None, Address::Unix(_) | Address::Memory(_)) => None,
+    };
+
+    let Some(host) = host else { return Ok(()) };
+    let resolved = resolve(&host, 0).await;
+    resolved.map(drop).map_err(|source| DialError::Resolve { host, source })
+}
+
 /// Opens links. Cheap to clone: clones share one UDP socket per address family, which is bound on first use.
 #[derive(Debug, Clone)]
 pub struct Dialer(Arc<Inner>);
@@ -116,7 +132,7 @@ impl Dialer {
     /// Opens a link to `address` and accepts any peer there.
     ///
     /// Tries all IP addresses of a host name, 250 ms apart and each for at most [`LinkConfig::handshake_timeout`].
-    /// Dropping the future cancels the dial.
+    /// The time of the name's [lookup](resolve) comes on top. Dropping the future cancels the dial.
     pub async fn dial(&self, address: &Address) -> Result<Link, DialError> {
         self.dial_boxed(address, None, &DialProgress::default()).await
     }
@@ -201,9 +217,7 @@ impl Dialer {
             Address::Unix(_) => return Err(DialError::Unsupported(address.clone())),
             Address::Memory(name) => return self.dial_memory(address, name, expected).await,
         };
-        let deadline = self.0.config.handshake_timeout;
-        let resolved = timeout(deadline, socket::resolve(host, port)).await;
-        let resolved = resolved.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+        let resolved = resolve(host, port).await;
         let resolved = resolved.map_err(|source| DialError::Resolve { host: host.clone(), source })?;
 
         let mut dials = Vec::new();
@@ -285,6 +299,8 @@ impl Dialer {
     ) -> Result<Link, DialError> {
         let failed = |error| DialError::from_link(address, error, expected);
         let credentials = self.credentials().map_err(failed)?;
+
+        look_up(address).await?;
 
         // A proxy hides the round trip, and there are at least twice as many as over TLS.
         let after = self.0.config.handshake_timeout.saturating_mul(2);

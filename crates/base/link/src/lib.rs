@@ -60,6 +60,7 @@ mod quic;
 mod quic_socket;
 mod race;
 mod reader;
+mod resolver;
 mod server_tls;
 mod shared_port;
 mod signs;
@@ -86,7 +87,7 @@ pub use carrier::{ByteStream, byte_stream};
 #[cfg(feature = "fuzzing")]
 pub use certificate::fuzz_certificate;
 pub use config::LinkConfig;
-pub use dialer::{Candidate, DialProgress, Dialer, MeshPath};
+pub use dialer::{Candidate, DialProgress, Dialer, MeshPath, look_up};
 pub use error::{AcceptError, BindError, DialError, LinkError};
 pub use identity::{Identity, IdentityError};
 pub use knock::{QUIC_KNOCK_BYTES, TCP_KNOCK_BYTES, knock_quic, knock_tcp};
@@ -100,10 +101,13 @@ pub use profile::RealmProfile;
 pub use proxy::{Proxies, read_proxy_header};
 pub use race::{ATTEMPT_DELAY, head_start, race};
 pub use reader::{Fill, LinkReader};
+pub use resolver::{ResolverStats, resolve};
 pub use server_tls::{ServerTls, listen_tcp};
 pub use shared_port::SharedPort;
 pub use signs::Signs;
-pub use socket::{granted_udp_buffer, is_port_closed, resolve};
+pub use socket::{granted_udp_buffer, is_port_closed};
+#[cfg(unix)]
+pub use unix::SocketFile;
 #[cfg(unix)]
 pub use unix_auth::namespaces;
 pub use web::dial::{Plane, REFUSAL_HEADER, connect_to_web, open_websocket};

@@ -14,6 +14,7 @@ use crate::memory::Pipe;
 #[cfg(feature = "proxy")]
 use crate::proxy::{Proxies, read_proxy_header};
 use crate::quic::{ListenError, Mark, ServerConfigs};
+use crate::resolver::resolve;
 use crate::shared_port::{Handed, OVERLAY_FIRST_BYTE, SharedPort, TcpArrival, canonical};
 use crate::socket::Families;
 use crate::tls::Credentials;
@@ -303,7 +304,7 @@ async fn bind_ip(
     port: u16,
     listen: impl Fn(SocketAddr) -> Result<(Socket, SocketAddr), ListenError>,
 ) -> Result<(Socket, Address), BindError> {
-    let resolved = socket::resolve(host, port).await;
+    let resolved = resolve(host, port).await;
     let resolved = resolved.map_err(|source| BindError::Resolve { host: host.to_owned(), source })?;
     let mut failed = None;
     for at in resolved {

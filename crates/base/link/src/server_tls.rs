@@ -23,7 +23,7 @@ use crate::socket::{self, Families};
 /// Listens on a TCP port. Of a name's addresses, IPv4 is preferred. Without `v6_only`, `::` includes IPv4.
 /// With an `interface`, only the connections that arrive there are accepted.
 pub async fn listen_tcp(host: &str, port: u16, v6_only: bool, interface: Option<&str>) -> io::Result<TcpListener> {
-    let addresses = socket::resolve(host, port).await?;
+    let addresses = crate::resolver::resolve(host, port).await?;
     let address = addresses.iter().find(|address| address.is_ipv4()).unwrap_or_else(|| &addresses[0]);
     socket::tcp_listener(*address, if v6_only { Families::V6Only } else { Families::Both }, interface)
 }

@@ -4,43 +4,15 @@ use std::sync::Once;
 use std::time::Duration;
 
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
-use tokio::net::{TcpListener, TcpSocket, lookup_host};
+use tokio::net::{TcpListener, TcpSocket};
 use tracing::info;
 
 /// Maximum connections that the kernel queues until they are accepted.
 const BACKLOG: u32 = 1024;
 
-/// Maximum number of resolved addresses to try for one host name.
-const MAX_ADDRESSES: usize = 32;
-
 /// The kernel settings that limit the size of a socket's buffers.
 const BUFFER_LIMITS: &str =
     if cfg!(target_os = "macos") { "kern.ipc.maxsockbuf" } else { "net.core.rmem_max and wmem_max" };
-
-/// Up to 32 addresses of a host, in the order in which to try them. Never empty. It has no timeout.
-pub async fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
-    let mut addresses = alternate_families(lookup_host((host, port)).await?.collect());
-    addresses.truncate(MAX_ADDRESSES);
-    if addresses.is_empty() {
-        return Err(io::Error::new(io::ErrorKind::NotFound, "the name has no address"));
-    }
-    Ok(addresses)
-}
-
-/// Lets IPv6 and IPv4 take turns, so that a family without a route costs one attempt. The first address stays first.
-fn alternate_families(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
-    let prefers_v6 = addresses.first().is_some_and(SocketAddr::is_ipv6);
-    let (preferred, others): (Vec<_>, Vec<_>) = addresses.into_iter().partition(|at| at.is_ipv6() == prefers_v6);
-
-    let mut others = others.into_iter();
-    let mut ordered = Vec::new();
-    for address in preferred {
-        ordered.push(address);
-        ordered.extend(others.next());
-    }
-    ordered.extend(others);
-    ordered
-}
 
 pub(crate) fn is_local(address: SocketAddr) -> bool {
     address.ip().to_canonical().is_loopback()
@@ -165,15 +137,6 @@ fn bind_device(_: &TcpSocket, _: &str) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_families_of_a_name_take_turns() {
-        let parse =
-            |text: &str| -> Vec<SocketAddr> { text.split(' ').map(|at| at.parse().expect("is valid")).collect() };
-
-        let ordered = alternate_families(parse("[::1]:1 [::1]:2 127.0.0.1:3 127.0.0.1:4 127.0.0.1:5"));
-        assert_eq!(ordered, parse("[::1]:1 127.0.0.1:3 [::1]:2 127.0.0.1:4 127.0.0.1:5"));
-    }
 
     #[test]
     fn a_refused_buffer_size_is_halved_until_it_is_accepted() {

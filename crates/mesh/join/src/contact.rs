@@ -291,9 +291,9 @@ async fn resolve(text: &str) -> Vec<Vec<Address>> {
     else {
         return vec![addresses];
     };
-    let Ok(Ok(resolved)) = timeout(DIAL_TIMEOUT, tokio::net::lookup_host((host.clone(), *port))).await else {
+    let Ok(Ok(resolved)) = timeout(DIAL_TIMEOUT, sinew_link::resolve(host, *port)).await else {
         return vec![addresses];
     };
     let scheme = text.find("://").map_or("", |at| &text[..at + 3]);
-    resolved.filter_map(|socket| invite_addresses(&format!("{scheme}{socket}")).ok()).collect()
+    resolved.into_iter().filter_map(|socket| invite_addresses(&format!("{scheme}{socket}")).ok()).collect()
 }

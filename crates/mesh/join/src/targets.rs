@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use hashbrown::HashMap;
-use sinew_link::{Address, Dialer, Link, race};
+use sinew_link::{Address, Dialer, Link, look_up, race};
 use sinew_wire::PeerId;
 use tokio::time::timeout;
 
@@ -37,6 +37,11 @@ impl Target {
         let mut dials = Vec::new();
         for address in &self.addresses {
             dials.push(async move {
+                // A lookup that takes longer goes on, and serves a later round.
+                let found = timeout(DIAL_TIMEOUT, look_up(address)).await;
+                let found = found.map_err(|_| format!("{address}: no name server has answered yet"))?;
+                found.map_err(|error| error.to_string())?;
+
                 match timeout(DIAL_TIMEOUT, dialer.dial(address)).await {
                     // The address of a known node's container bridge leads to this host.
                     Ok(Ok(link)) if self.key.is_some() && link.peer() == dialer.peer_id() => {

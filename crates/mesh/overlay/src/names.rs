@@ -1,4 +1,4 @@
-//! Resolves DNS names in multiaddresses with the system resolver, on every dial.
+//! Resolves DNS names in multiaddresses on every dial.
 //!
 //! libp2p's resolver caches answers for their TTL, but a restarted container changes its address long before that.
 
@@ -7,7 +7,6 @@ use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -16,12 +15,8 @@ use libp2p::core::transport::{DialOpts, ListenerId, Transport, TransportError, T
 use libp2p::multiaddr::Protocol;
 use parking_lot::Mutex;
 use sinew_link::{ATTEMPT_DELAY, race};
-use tokio::time::timeout;
 
 use crate::address;
-
-/// Timeout of one lookup.
-const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Maximum number of addresses used per name.
 pub(crate) const MAX_PER_NAME: usize = 16;
@@ -34,10 +29,8 @@ pub(crate) async fn resolve(address: Multiaddr) -> io::Result<Vec<Multiaddr>> {
         Some(Protocol::Dns6(name)) => (name.into_owned(), false, true),
         _ => return Ok(vec![address]),
     };
-    let found = timeout(TIMEOUT, sinew_link::resolve(&name, 0))
-        .await
-        .map_err(|_| io::Error::new(io::ErrorKind::TimedOut, format!("name {name}: no answer in {TIMEOUT:?}")))?
-        .map_err(|error| io::Error::new(error.kind(), format!("name {name}: {error}")))?;
+    let found = sinew_link::resolve(&name, 0).await;
+    let found = found.map_err(|error| io::Error::new(error.kind(), format!("name {name}: {error}")))?;
     let mut resolved = Vec::new();
     for ip in found.into_iter().map(|socket| socket.ip()) {
         let part = match ip {

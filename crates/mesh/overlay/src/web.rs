@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 use libp2p::Multiaddr;
 use libp2p::core::transport::{DialOpts, ListenerId, Transport, TransportError, TransportEvent};
 use libp2p::multiaddr::Protocol;
-use sinew_link::{ByteStream, Plane, WebAddress, open_websocket};
+use sinew_link::{ByteStream, Plane, WebAddress, look_up, open_websocket};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 use tokio_util::compat::{Compat, TokioAsyncReadCompatExt};
@@ -59,6 +59,7 @@ impl Transport for WebTransport {
         let url = address::url(&address).ok_or(TransportError::MultiaddrNotSupported(address))?;
         Ok(Box::pin(async move {
             sleep(DIRECT_FIRST).await;
+            look_up(&url).await.map_err(io::Error::other)?;
 
             let target: WebAddress<'_> = url.web().ok_or(io::ErrorKind::InvalidInput)?;
             let stream = timeout(OPEN, open_websocket(target, Plane::Overlay)).await??;

@@ -11,7 +11,7 @@ use hyper::{Method, Request, Uri};
 use sinew_link::HttpConnection;
 use sinew_observe::LocalPass;
 use sinew_observe::api::Failure;
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::UnixStream;
 
 use super::server::{Admin, unauthorized};
 use crate::commands::hints::Port;
@@ -47,9 +47,18 @@ async fn named_pass(refusal: Answer) -> Option<LocalPass> {
     LocalPass::read(body.detail[LocalPass::FIELD].as_str()?.as_ref()).ok()
 }
 
-async fn send(admin: &Admin, method: Method, path: &str, pass: Option<&LocalPass>) -> anyhow::Result<Answer> {
+/// Waits for the server's name to be looked up. Call it before a timeout starts. The request reports a failure.
+pub(super) async fn look_up(admin: &Admin) {
+    let _kept_by_the_resolver = crate::tcp::resolve(authority(admin)).await;
+}
+
+fn authority(admin: &Admin) -> &str {
     let address = admin.address.strip_prefix("http://").unwrap_or(&admin.address).trim_end_matches('/');
-    let address = if admin.socket().is_some() { "localhost" } else { address };
+    if admin.socket().is_some() { "localhost" } else { address }
+}
+
+async fn send(admin: &Admin, method: Method, path: &str, pass: Option<&LocalPass>) -> anyhow::Result<Answer> {
+    let address = authority(admin);
     let mut request = request(address, method, path, admin)?;
     let port = address.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
     let hint = port.and_then(|port| Port::Admin.instead_of(port)).map(|hint| format!("; {hint}")).unwrap_or_default();
@@ -61,7 +70,7 @@ async fn send(admin: &Admin, method: Method, path: &str, pass: Option<&LocalPass
     let mut connection = match admin.socket() {
         Some(path) => HttpConnection::over(Box::new(UnixStream::connect(path).await.map_err(unreachable)?)).await?,
         None => {
-            let stream = TcpStream::connect(address).await.map_err(unreachable)?;
+            let stream = crate::tcp::connect(address).await.map_err(unreachable)?;
             let ends = stream.local_addr().ok().zip(stream.peer_addr().ok());
             if let Some(secret) = pass.zip(ends).and_then(|(pass, (from, to))| pass.secret_for(from, to)) {
                 authorize(&mut request, secret)?;

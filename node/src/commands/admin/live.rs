@@ -24,6 +24,7 @@ pub(crate) struct Live {
 impl Live {
     /// Opens the stream. The node must respond within `limit`.
     pub(crate) async fn connect(admin: &Admin, limit: Duration) -> anyhow::Result<Self> {
+        http::look_up(admin).await;
         let connected = timeout(limit, Self::ask(admin)).await;
         let late = || failure(Code::TimedOut, format!("no answer within {limit:?}"));
         connected.unwrap_or_else(|_| Err(late())).with_context(|| admin.address.clone())

@@ -108,6 +108,7 @@ async fn text(admin: &Admin, method: Method, path: &str, limit: Duration) -> any
             None => Ok((status, body)),
         }
     };
+    http::look_up(admin).await;
     match tokio::time::timeout(limit, answer).await {
         Ok(answer) => answer.with_context(|| admin.address.clone()),
         Err(_) => Err(failure(Code::TimedOut, format!("{}: no answer within {limit:?}", admin.address))),

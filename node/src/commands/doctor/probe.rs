@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use sinew_node::Address;
-use tokio::net::{TcpStream, UdpSocket, UnixStream, lookup_host};
+use tokio::net::{TcpStream, UdpSocket, UnixStream};
 use tokio::time::{Instant, timeout};
 
 /// Interval between retransmissions of the probe.
@@ -27,6 +27,8 @@ const FROM: [u8; 8] = *b"whoisup?";
 
 /// Probes an address and returns the response time.
 pub(super) async fn probe(address: &Address, limit: Duration) -> anyhow::Result<Duration> {
+    sinew_link::look_up(address).await?;
+
     let begun = Instant::now();
     let answer = async {
         if let Some(target) = address.web() {
@@ -52,8 +54,8 @@ pub(super) async fn probe(address: &Address, limit: Duration) -> anyhow::Result<
 
 /// Resolves a listen address to addresses to connect to.
 async fn resolve(host: &str, port: u16) -> anyhow::Result<Vec<SocketAddr>> {
-    let found = lookup_host((host, port)).await.with_context(|| format!("{host} is not found"))?;
-    Ok(found.take(MAX_ADDRESSES).map(from_here).collect())
+    let found = sinew_link::resolve(host, port).await.with_context(|| format!("{host} is not found"))?;
+    Ok(found.into_iter().take(MAX_ADDRESSES).map(from_here).collect())
 }
 
 /// Replaces a wildcard listen address with the loopback address.

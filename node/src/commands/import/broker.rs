@@ -12,7 +12,6 @@ use sinew_node::Limits;
 use sinew_wire::Refusal;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::time::timeout;
 
 use crate::exit::{Code, failure};
 use crate::output::Output;
@@ -88,7 +87,7 @@ pub(super) async fn download(
     connect_timeout: Duration,
     output: Output,
 ) -> Result<Retained> {
-    let connected = timeout(connect_timeout, TcpStream::connect(address)).await.unwrap_or_else(|late| Err(late.into()));
+    let connected = crate::tcp::connect_within(address, connect_timeout).await;
     let mut stream = connected.map_err(|error| {
         failure(Code::CannotConnect, format!("cannot copy the retained messages of {address}: {error}; {WAYS_OUT}"))
     })?;

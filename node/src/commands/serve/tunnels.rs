@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use sinew_client::{AppError, Request};
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use crate::commands::forward::Socket;
@@ -49,8 +48,9 @@ fn caller(request: &Request) -> String {
 pub(super) async fn connect(target: String, mut request: Request, log: ConnectionLog) -> Result<(), AppError> {
     let tunnel = request.tunnel()?;
 
+    // The caller's deadline includes the lookup of the name. A slow lookup goes on, and serves the next tunnel.
     let limit = opening_time(&request);
-    let socket = match timeout(limit, TcpStream::connect(&target)).await {
+    let socket = match timeout(limit, crate::tcp::connect(&target)).await {
         Ok(connected) => connected.and_then(Socket::new).map_err(|error| error.to_string()),
         Err(_) => Err(format!("no answer within {limit:.1?}")),
     };

@@ -22,7 +22,8 @@ use super::trust;
 use crate::address::{WebAddress, authority};
 use crate::carrier::{ByteStream, Carrier};
 use crate::race::{ATTEMPT_DELAY, race};
-use crate::{socket, tcp};
+use crate::resolver::resolve;
+use crate::tcp;
 
 /// The header in which a node says why it refuses a WebSocket. A proxy may compress or replace the body.
 pub const REFUSAL_HEADER: &str = "sinew-refusal";
@@ -73,6 +74,12 @@ pub fn connect_to_web(host: &str, port: u16, tls: bool) -> Opening<'_> {
     })
 }
 
+/// The host that a dial connects to: the proxy, if there is one. An invalid proxy fails the dial itself.
+pub(crate) fn first_host(target: WebAddress<'_>) -> Option<String> {
+    let proxy = ForwardProxy::of_environment(target).ok()?;
+    Some(proxy.map_or_else(|| target.host.to_owned(), |proxy| proxy.host))
+}
+
 async fn connect_securely(target: WebAddress<'_>) -> io::Result<Carrier> {
     let stream = match ForwardProxy::of_environment(target)? {
         Some(proxy) => tunnel(&proxy, target).await.map_err(|error| {
@@ -84,7 +91,7 @@ async fn connect_securely(target: WebAddress<'_>) -> io::Result<Carrier> {
 }
 
 async fn connect(host: &str, port: u16) -> io::Result<Carrier> {
-    let resolved = socket::resolve(host, port).await;
+    let resolved = resolve(host, port).await;
     let resolved = resolved.map_err(|error| io::Error::other(format!("cannot resolve {host}: {error}")))?;
 
     let attempts: Vec<_> = resolved.into_iter().map(TcpStream::connect).collect();

@@ -6,7 +6,6 @@ use anyhow::{Context, Result, bail, ensure};
 use serde_json::Value;
 use sinew_link::{ByteStream, ClientTls};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufStream};
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::login::Url;
@@ -31,8 +30,7 @@ impl Connection {
     pub(super) async fn open(flags: &StreamImport, limit: Duration) -> Result<Self> {
         let url = Url::parse(&flags.source)?;
         let address = format!("{}:{}", url.host, url.port);
-        let connected =
-            timeout(limit, TcpStream::connect((url.host, url.port))).await.unwrap_or_else(|late| Err(late.into()));
+        let connected = crate::tcp::connect_within(&address, limit).await;
         let stream =
             connected.map_err(|error| failure(Code::CannotConnect, format!("cannot connect to {address}: {error}")))?;
         stream.set_nodelay(true)?;
