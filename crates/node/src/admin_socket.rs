@@ -5,28 +5,23 @@ use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
-use std::time::Duration;
 
 use parking_lot::Mutex;
 use sinew_observe::{Admin, Health, Registry, Views};
 use tokio::net::UnixListener;
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 use tracing::info;
 
+use crate::upkeep::Upkeep;
 use crate::{Settings, runtime_dir};
 
 const EXTENSION: &str = "admin";
-
-/// How often the node looks whether its socket still exists.
-const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The admin server on its socket. Dropping it removes the socket.
 #[derive(Debug)]
 pub(crate) struct AdminSocket {
     server: Admin<()>,
     file: Arc<Mutex<SocketFile>>,
-    _keeper: JoinSet<()>,
 }
 
 #[derive(Debug)]
@@ -39,7 +34,7 @@ impl AdminSocket {
     }
 
     /// `None` if the socket cannot be made, as on a read-only host. The node works without it.
-    pub(crate) async fn serve(registry: Registry, health: Health, views: Views) -> Option<Self> {
+    pub(crate) async fn serve(registry: Registry, health: Health, views: Views, upkeep: &Upkeep) -> Option<Self> {
         let directory = runtime_dir::path();
         runtime_dir::sweep(&directory, EXTENSION).await;
 
@@ -47,10 +42,10 @@ impl AdminSocket {
             Ok((listener, file)) => {
                 let (listeners, current) = watch::channel(Arc::new(listener));
                 let file = Arc::new(Mutex::new(file));
-                let mut keeper = JoinSet::new();
-                keeper.spawn(keep(Arc::downgrade(&file), listeners));
+                let kept = Arc::downgrade(&file);
+                upkeep.add(move || restore(&kept, &listeners));
 
-                Some(Self { server: Admin::serve_private(current, registry, health, views), file, _keeper: keeper })
+                Some(Self { server: Admin::serve_private(current, registry, health, views), file })
             }
             Err(error) => {
                 info!(%error, directory = %directory.display(), "no admin socket: `sinew check` cannot ask this node");
@@ -72,20 +67,14 @@ impl Drop for SocketFile {
 }
 
 /// Makes a new socket if the old one is removed, as when the user's last logout removes `XDG_RUNTIME_DIR`.
-async fn keep(file: Weak<Mutex<SocketFile>>, listeners: watch::Sender<Arc<UnixListener>>) {
-    let mut checks = sinew_observe::ticks(CHECK_INTERVAL);
-    loop {
-        checks.tick().await;
-        let Some(file) = file.upgrade() else { return };
-        let mut file = file.lock();
+fn restore(file: &Weak<Mutex<SocketFile>>, listeners: &watch::Sender<Arc<UnixListener>>) {
+    let Some(file) = file.upgrade() else { return };
+    let mut file = file.lock();
 
-        // A program that has given up root cannot see its socket, and must not make one as another user.
-        let is_gone = fs::symlink_metadata(&file.0).is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
-        let again = || bind(&runtime_dir::path()).or_else(|_| bind(&runtime_dir::within(&std::env::temp_dir())));
-        if let Some(Ok((listener, new))) = is_gone.then(again) {
-            listeners.send_replace(Arc::new(listener));
-            *file = new;
-        }
+    let again = || bind(&runtime_dir::path()).or_else(|_| bind(&runtime_dir::within(&std::env::temp_dir())));
+    if let Some(Ok((listener, new))) = runtime_dir::is_gone(&file.0).then(again) {
+        listeners.send_replace(Arc::new(listener));
+        *file = new;
     }
 }
 

@@ -96,7 +96,7 @@ impl Components {
             (&addresses, shared_ports),
             &pubsub,
             (&access.control, access.invite()),
-            (&budget, metrics),
+            (&budget, metrics, &lifetime.upkeep),
         )
         .await?;
         lifetime.owned.realm = Some(realm.clone());
@@ -121,6 +121,7 @@ impl Components {
         lifetime.owned.leaves = Some(Arc::clone(&leaves));
         leaves.export(readings);
         for listener in listeners {
+            lifetime.upkeep.add_listener(&listener);
             tasks.add_listener(health, listener.address(), gateway.serve(listener, leaves.on_leaf()));
         }
         let handles = Arc::new(Handles {

@@ -89,6 +89,7 @@ mod retained;
 mod runtime_dir;
 mod snapshots;
 mod unsent;
+mod upkeep;
 #[cfg_attr(not(feature = "leaves"), path = "without/uplinks.rs")]
 mod uplinks;
 

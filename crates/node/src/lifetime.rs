@@ -8,6 +8,7 @@ use sinew_peers::Gateway;
 use tokio::runtime::Handle;
 
 use crate::realm::Realm;
+use crate::upkeep::Upkeep;
 use crate::uplinks::Leaves;
 
 /// How long a dropped node may take to disconnect its clients and leave its realm.
@@ -21,6 +22,7 @@ const GOODBYE_TIMEOUT: Duration = Duration::from_secs(3);
 pub(crate) struct Lifetime {
     runtime: Handle,
     pub(crate) owned: Owned,
+    pub(crate) upkeep: Upkeep,
 }
 
 /// The components that have started so far.
@@ -36,7 +38,7 @@ impl Lifetime {
     /// Must be called in the runtime that will run the node.
     pub(crate) fn new(health: &Health) -> Self {
         let owned = Owned { health: health.clone(), realm: None, gateway: None, leaves: None };
-        Self { runtime: Handle::current(), owned }
+        Self { runtime: Handle::current(), owned, upkeep: Upkeep::start() }
     }
 }
 

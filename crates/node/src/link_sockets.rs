@@ -12,6 +12,7 @@ use sinew_peers::LocalSockets;
 use sinew_wire::PeerId;
 use tracing::info;
 
+use crate::upkeep::Upkeep;
 use crate::{Settings, component_config, runtime_dir};
 
 const EXTENSION: &str = "link";
@@ -26,13 +27,28 @@ pub(crate) struct LinkSockets {
 impl LinkSockets {
     /// Binds this node's socket. `None` if it wants none or cannot make one, as on a read-only host. It then uses the
     /// network in both directions.
-    pub(crate) fn open(settings: &Settings, identity: &Identity, epoch: u64) -> Option<(Self, Listener)> {
+    pub(crate) fn open(
+        settings: &Settings,
+        identity: &Identity,
+        epoch: u64,
+        upkeep: &Upkeep,
+    ) -> Option<(Self, Listener)> {
         if !is_wanted(settings) {
             return None;
         }
 
         let opened = Self::bind(settings, identity, epoch);
-        opened.inspect_err(|error| info!(%error, "no Unix socket: links to nodes on this host use the network")).ok()
+        let (sockets, listener) = opened
+            .inspect_err(|error| info!(%error, "no Unix socket: links to nodes on this host use the network"))
+            .ok()?;
+
+        let (directory, file) = (sockets.directory.clone(), listener.socket_file()?);
+        upkeep.add(move || {
+            if runtime_dir::create(&directory).is_ok() {
+                file.restore();
+            }
+        });
+        Some((sockets, listener))
     }
 
     fn bind(settings: &Settings, identity: &Identity, epoch: u64) -> io::Result<(Self, Listener)> {

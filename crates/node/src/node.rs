@@ -104,6 +104,7 @@ impl Node {
                 .await?;
 
         if let Some(listener) = bind_for_backups(&config, &storage).await {
+            lifetime.upkeep.add_listener(&listener);
             let _ends_with_the_gateway = handles.gateway.serve(listener, leaves.on_leaf());
         }
 
@@ -136,7 +137,9 @@ impl Node {
 
         // Only now, so that `sinew check` does not take a script that is starting for a node that is not ready.
         let admin_socket = match socket_sources {
-            Some((registry, views)) => AdminSocket::serve(registry, handles.health.clone(), views).await,
+            Some((registry, views)) => {
+                AdminSocket::serve(registry, handles.health.clone(), views, &lifetime.upkeep).await
+            }
             None => None,
         };
 

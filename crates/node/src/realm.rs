@@ -22,6 +22,7 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::link_sockets::LinkSockets;
 use crate::meeting::Meeting;
 use crate::remembered::Remembered;
+use crate::upkeep::Upkeep;
 use crate::{MESH_PORT, Settings, advertise, component_config};
 
 /// How often a drain checks for open calls.
@@ -71,7 +72,7 @@ impl Realm {
         (clients, shared_ports): (&[Address], Vec<SharedPort>),
         pubsub: &PubSub,
         (access, invite): (&AccessControl, Option<&Invite>),
-        (budget, metrics): (&Arc<Budget>, &Metrics),
+        (budget, metrics, upkeep): (&Arc<Budget>, &Metrics, &Upkeep),
     ) -> Result<Self, OverlayError> {
         let peer = identity.peer_id();
         let call = |discovery: &Discovery| {
@@ -93,13 +94,17 @@ impl Realm {
         let (Started { overlay, events, asks, links }, meeting) =
             start_overlay(config, identity, access, members, shared_ports).await?;
 
+        if let Some(meeting) = meeting.as_ref().map(Arc::downgrade) {
+            upkeep.add(move || meeting.upgrade().iter().for_each(|meeting| meeting.restore_note()));
+        }
+
         let has_seeds = !config.mesh.bootstrap.is_empty();
         let is_guest = meeting.as_ref().is_some_and(|meeting| meeting.holder_host().is_some());
         let expected = former.len().max((has_seeds || is_guest).into());
 
         // The start time orders a node's incarnations.
         let epoch = wall_clock_ms();
-        let (sockets, local_listener) = LinkSockets::open(config, identity, epoch).unzip();
+        let (sockets, local_listener) = LinkSockets::open(config, identity, epoch, upkeep).unzip();
         let mesh_config = MeshConfig {
             access: access.clone(),
             join: JoinConfig {

@@ -89,6 +89,11 @@ pub(crate) async fn sweep(directory: &Path, extension: &str) -> Vec<PathBuf> {
     in_use
 }
 
+/// False also for a file that this process may not look at.
+pub(crate) fn is_gone(file: &Path) -> bool {
+    fs::symlink_metadata(file).is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
+}
+
 pub(crate) fn bound_at(socket: &Path) -> Option<SystemTime> {
     fs::metadata(socket).ok()?.modified().ok()
 }

@@ -265,6 +265,12 @@ impl Listener {
         self.address.clone()
     }
 
+    /// The file of a Unix socket, for an owner that wants to put it back after its removal.
+    #[cfg(unix)]
+    pub fn socket_file(&self) -> Option<crate::unix::SocketFile> {
+        if let Socket::Unix { bound, .. } = &self.socket { Some(bound.file()) } else { None }
+    }
+
     /// Waits for the next attempt. Run its handshake, [`Incoming::establish`], in another task.
     ///
     /// Attempts beyond [`LinkConfig::max_pending_handshakes`] are refused and not returned. Cancel safe.
@@ -357,7 +363,7 @@ impl Socket {
             }
             #[cfg(unix)]
             Self::Unix { bound, identity, binding } => {
-                let (stream, _) = bound.listener.accept().await?;
+                let stream = bound.accept().await?;
                 let remote = crate::unix::name_of_peer(&stream);
                 (Attempt::Unix { stream, identity: identity.clone(), binding: *binding }, remote)
             }

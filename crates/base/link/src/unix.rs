@@ -3,11 +3,14 @@ use std::io::{self};
 use std::mem::MaybeUninit;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use socket2::SockRef;
 use tokio::io::Interest;
 use tokio::net::{UnixListener, UnixStream};
-use tracing::debug;
+use tokio::sync::watch;
+use tracing::{debug, info};
 
 use crate::identity::create_private_dir;
 use crate::{Address, BindError};
@@ -15,13 +18,62 @@ use crate::{Address, BindError};
 /// A listening socket. Dropping it removes the socket file.
 #[derive(Debug)]
 pub(crate) struct Bound {
-    pub(crate) listener: UnixListener,
+    listener: watch::Receiver<Arc<UnixListener>>,
+    file: SocketFile,
+}
+
+/// The file of a listener's Unix socket. Cheap to clone, and it does not keep the listener alive.
+#[derive(Debug, Clone)]
+pub struct SocketFile(Arc<Mutex<Option<Listening>>>);
+
+#[derive(Debug)]
+struct Listening {
     path: PathBuf,
+    listener: watch::Sender<Arc<UnixListener>>,
+}
+
+impl Bound {
+    /// Cancel safe.
+    pub(crate) async fn accept(&mut self) -> io::Result<UnixStream> {
+        loop {
+            let listener = Arc::clone(&self.listener.borrow_and_update());
+            tokio::select! {
+                accepted = listener.accept() => return accepted.map(|(stream, _)| stream),
+                Ok(()) = self.listener.changed() => {}
+            }
+        }
+    }
+
+    pub(crate) fn file(&self) -> SocketFile {
+        self.file.clone()
+    }
 }
 
 impl Drop for Bound {
     fn drop(&mut self) {
-        let _gone_already = fs::remove_file(&self.path);
+        if let Some(listening) = self.file.0.lock().take() {
+            let _gone_already = fs::remove_file(&listening.path);
+        }
+    }
+}
+
+impl SocketFile {
+    /// Binds the socket again if its file is gone and its listener is alive. Blocks, and needs a tokio runtime.
+    ///
+    /// It creates no directory, because somebody may have removed that on purpose. It leaves a relative path alone,
+    /// because the working directory may have changed.
+    pub fn restore(&self) {
+        let listening = self.0.lock();
+        let Some(Listening { path, listener }) = &*listening else { return };
+
+        let is_gone = fs::symlink_metadata(path).is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
+        if is_gone
+            && path.is_absolute()
+            && let Ok(again) = listen(path)
+        {
+            info!(path = %path.display(), "the socket file was removed, and has been put back");
+            listener.send_replace(Arc::new(again));
+        }
     }
 }
 
@@ -32,16 +84,23 @@ pub(crate) fn bind(path: &Path) -> Result<Bound, BindError> {
     if let Some(directory) = path.parent() {
         create_private_dir(directory).map_err(failed)?;
     }
-    let listener = match UnixListener::bind(path) {
+    let listener = match listen(path) {
         Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
             remove_stale(path, &address)?;
-            UnixListener::bind(path)
+            listen(path)
         }
         bound => bound,
     };
-    let bound = Bound { listener: listener.map_err(failed)?, path: path.to_owned() };
-    fs::set_permissions(path, Permissions::from_mode(0o600)).map_err(failed)?;
-    Ok(bound)
+
+    let (sender, listener) = watch::channel(Arc::new(listener.map_err(failed)?));
+    let listening = Listening { path: path.to_owned(), listener: sender };
+    Ok(Bound { listener, file: SocketFile(Arc::new(Mutex::new(Some(listening)))) })
+}
+
+fn listen(path: &Path) -> io::Result<UnixListener> {
+    let listener = UnixListener::bind(path)?;
+    fs::set_permissions(path, Permissions::from_mode(0o600)).inspect_err(|_| _ = fs::remove_file(path))?;
+    Ok(listener)
 }
 
 fn remove_stale(path: &Path, address: &Address) -> Result<(), BindError> {

@@ -44,7 +44,7 @@ const QUIC_ANSWER: Duration = Duration::from_millis(250);
 pub(crate) struct Meeting {
     port: SocketAddr,
     notes: Notes,
-    own_note: Mutex<Vec<OwnNote>>,
+    own_note: Mutex<Option<OwnNote>>,
     /// Another node held the port when this one started.
     is_guest: bool,
     are_awaited: AtomicBool,
@@ -79,7 +79,7 @@ impl Meeting {
         if !is_listening(port).await {
             match Overlay::start(identity, config.clone()).await {
                 Err(OverlayError::Listen { source, .. }) if is_in_use(&source, port) => {}
-                started => return Ok((started?, meeting(Vec::new(), false))),
+                started => return Ok((started?, meeting(None, false))),
             }
         }
 
@@ -92,11 +92,16 @@ impl Meeting {
         let addresses = started.overlay.listen_addresses();
         let mut ports = addresses.iter().filter(|address| address.contains("/tcp/")).filter_map(|tcp| socket_of(tcp));
         let own_port = ports.find(|own| !shared.contains(&own.port()));
-        let note = own_port.map(|own| notes.write(own.port(), identity.peer_id())).transpose();
-        let note = note.inspect_err(|error| {
+        let mut note = own_port.map(|own| notes.own(own.port(), identity.peer_id()));
+        if let Some(Err(error)) = note.as_mut().map(OwnNote::write) {
             warn!(%error, "other programs on this host will find this node only while port {} is held", port.port());
-        });
-        Ok((started, meeting(note.ok().flatten().unwrap_or_default(), true)))
+        }
+        Ok((started, meeting(note, true)))
+    }
+
+    /// Writes this node's note again where it is missing. Blocks.
+    pub(crate) fn restore_note(&self) {
+        let _tried_again_soon = self.own_note.lock().as_mut().map(OwnNote::write);
     }
 
     /// Dials the nodes that were there before this one, until each has become a member or has gone.
@@ -156,7 +161,7 @@ impl Meeting {
 
     /// From now on, no starting node waits for this one.
     pub(crate) fn leave(&self) {
-        self.own_note.lock().clear();
+        *self.own_note.lock() = None;
     }
 }
 

@@ -33,9 +33,16 @@ pub(super) struct Note {
     path: PathBuf,
 }
 
-/// This node's note. Dropping it removes the file, and the lock shows that the process is still running.
+/// This node's note, with a file in each directory that can take one.
 #[derive(Debug)]
 pub(super) struct OwnNote {
+    paths: Vec<PathBuf>,
+    files: Vec<NoteFile>,
+}
+
+/// Dropping it removes the file, and the lock shows that the process is still running.
+#[derive(Debug)]
+struct NoteFile {
     path: PathBuf,
     _locked: File,
 }
@@ -50,25 +57,10 @@ impl Notes {
         Self { directories, prefix: format!("{key}-") }
     }
 
-    /// Leaves the note in each directory. Fails only if none can take it.
-    pub(super) fn write(&self, port: u16, node: PeerId) -> io::Result<Vec<OwnNote>> {
-        let mut written: Vec<_> =
-            self.directories.iter().map(|directory| self.write_in(directory, port, node)).collect();
-        if written.iter().any(Result::is_ok) {
-            written.retain(Result::is_ok);
-        }
-        written.into_iter().collect()
-    }
-
-    fn write_in(&self, directory: &Path, port: u16, node: PeerId) -> io::Result<OwnNote> {
-        runtime_dir::create(directory)?;
-
-        // Others ask for the lock only once the file has content, and until then go by the port.
-        let path = directory.join(format!("{}{port}-{node}", self.prefix));
-        let mut file = File::create(&path)?;
-        flock(&file, FlockOperation::LockExclusive)?;
-        file.write_all(b"locked while the node runs\n")?;
-        Ok(OwnNote { path, _locked: file })
+    /// The note of this node, which is not written yet.
+    pub(super) fn own(&self, port: u16, node: PeerId) -> OwnNote {
+        let name = format!("{}{port}-{node}", self.prefix);
+        OwnNote { paths: self.directories.iter().map(|directory| directory.join(&name)).collect(), files: Vec::new() }
     }
 
     /// The notes of the nodes that may be running. Removes those of nodes that were killed.
@@ -110,7 +102,34 @@ impl Note {
     }
 }
 
-impl Drop for OwnNote {
+impl OwnNote {
+    /// Writes the files that are missing. Fails only if no directory has one.
+    pub(super) fn write(&mut self) -> io::Result<()> {
+        self.files.retain(|file| !runtime_dir::is_gone(&file.path));
+
+        let mut result = Ok(());
+        for path in &self.paths {
+            if self.files.iter().all(|file| file.path != *path) {
+                result = NoteFile::create(path).map(|file| self.files.push(file));
+            }
+        }
+        if self.files.is_empty() { result } else { Ok(()) }
+    }
+}
+
+impl NoteFile {
+    fn create(path: &Path) -> io::Result<Self> {
+        path.parent().map(runtime_dir::create).transpose()?;
+
+        // Others ask for the lock only once the file has content, and until then go by the port.
+        let mut file = File::create(path)?;
+        flock(&file, FlockOperation::LockExclusive)?;
+        file.write_all(b"locked while the node runs\n")?;
+        Ok(Self { path: path.to_owned(), _locked: file })
+    }
+}
+
+impl Drop for NoteFile {
     fn drop(&mut self) {
         let _gone = fs::remove_file(&self.path);
     }
@@ -127,20 +146,29 @@ mod tests {
         }
     }
 
+    fn written(notes: &Notes, port: u16, key: u8) -> io::Result<OwnNote> {
+        let mut own = notes.own(port, PeerId::from_public_key([key; 32]));
+        own.write().map(|()| own)
+    }
+
     #[test]
     fn a_note_lasts_as_long_as_its_node() {
         let parent = tempfile::tempdir().unwrap();
         let notes = notes(&parent);
         let node = PeerId::from_public_key([1; 32]);
 
-        let own = notes.write(4711, node).unwrap();
+        let mut own = written(&notes, 4711, 1).unwrap();
         let read = notes.read();
         assert_eq!(read.iter().map(|note| (note.port, note.node)).collect::<Vec<_>>(), [(4711, node)]);
         read[0].remove_unless_locked();
         assert!(read[0].exists());
 
+        fs::remove_dir_all(&notes.directories[0]).unwrap();
+        own.write().unwrap();
+        assert_eq!(notes.read().len(), 1);
+
         // A killed node leaves its file behind, without the lock.
-        let path = own[0].path.clone();
+        let path = own.files[0].path.clone();
         drop(own);
         fs::write(&path, "locked while the node runs\n").unwrap();
         assert!(notes.read().is_empty());
@@ -154,8 +182,8 @@ mod tests {
         let mut terminal = service.clone();
         terminal.directories.insert(0, parent.path().join("login"));
 
-        let _first = service.write(4711, PeerId::from_public_key([1; 32])).unwrap();
-        let _second = terminal.write(4712, PeerId::from_public_key([2; 32])).unwrap();
+        let _first = written(&service, 4711, 1).unwrap();
+        let _second = written(&terminal, 4712, 2).unwrap();
         assert_eq!((service.read().len(), terminal.read().len()), (2, 2));
     }
 
@@ -163,10 +191,10 @@ mod tests {
     fn a_directory_that_others_can_write_is_not_used() {
         let parent = tempfile::tempdir().unwrap();
         let notes = notes(&parent);
-        let _own = notes.write(4711, PeerId::from_public_key([1; 32])).unwrap();
+        let _own = written(&notes, 4711, 1).unwrap();
 
         fs::set_permissions(&notes.directories[0], std::os::unix::fs::PermissionsExt::from_mode(0o777)).unwrap();
         assert!(notes.read().is_empty());
-        assert!(notes.write(4712, PeerId::from_public_key([2; 32])).is_err());
+        assert!(written(&notes, 4712, 2).is_err());
     }
 }
