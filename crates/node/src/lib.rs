@@ -114,5 +114,7 @@ pub use optimisation::IS_UNOPTIMISED;
 pub use retained::RetainedBackup;
 pub use sinew_link::{Address, DEFAULT_PORT, HTTP_PORT, ListenAddress, ListenAddressError};
 pub use sinew_observe::{TrustLoopback, count_lost_log_line};
+#[doc(hidden)]
+pub use sinew_overlay::check_mdns_port;
 pub use sinew_replica::Offer;
 pub use sinew_wire::{PROTOCOL_VERSION, PeerId};

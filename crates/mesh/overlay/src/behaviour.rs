@@ -97,6 +97,7 @@ pub(crate) struct Behaviour {
     pub(crate) dcutr: dcutr::Behaviour,
     pub(crate) autonat_client: NatTests,
     pub(crate) autonat_server: autonat::v2::server::Behaviour,
+    /// The task starts it.
     pub(crate) mdns: Toggle<mdns::tokio::Behaviour>,
 }
 
@@ -107,12 +108,10 @@ impl Behaviour {
         config: &OverlayConfig,
         relay_client: relay::client::Behaviour,
         shared: &Arc<Shared>,
-    ) -> Result<Self, OverlayError> {
+    ) -> Self {
         let (public, counters) = (keypair.public(), &shared.counters);
         let peer = public.to_peer_id();
-        let mdns = config.mdns.then(|| mdns::tokio::Behaviour::new(mdns::Config::default(), peer)).transpose();
-        let mdns = mdns.map_err(|source| OverlayError::Setup { what: "multicast DNS", source })?;
-        Ok(Self {
+        Self {
             gate: gate::Behaviour::new(Arc::clone(shared), config.filter.clone()),
             limits: limits::Behaviour::new(config.max_connections as usize),
             identify: Shortlisted::new(identify::Behaviour::new(
@@ -131,8 +130,8 @@ impl Behaviour {
             dcutr: dcutr::Behaviour::new(peer),
             autonat_client: NatTests::new(&config.shared_ports),
             autonat_server: autonat::v2::server::Behaviour::default(),
-            mdns: mdns.into(),
-        })
+            mdns: None.into(),
+        }
     }
 
     /// Sets the addresses of this node in all protocols that tell them to peers.

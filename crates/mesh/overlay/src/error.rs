@@ -25,7 +25,7 @@ pub enum OverlayError {
         /// The underlying error.
         r#source: io::Error,
     },
-    /// Multicast DNS or a transport could not be set up.
+    /// A transport could not be set up.
     #[error("cannot set up {what}: {source}")]
     Setup {
         /// The component that failed.

@@ -31,6 +31,7 @@ mod filter;
 mod gate;
 mod handle;
 mod handshakes;
+mod interfaces;
 mod introductions;
 mod kademlia;
 mod lazy;
@@ -50,13 +51,13 @@ mod reach;
 mod remote;
 mod setup;
 mod shared;
-mod shared_tcp;
 mod shortlist;
 mod status;
 mod store;
 mod streams;
 mod swarm;
 mod task;
+mod tcp;
 mod web;
 
 pub use address::{is_public_address, is_websocket, relay_in, socket_of, websocket_url};
@@ -70,6 +71,7 @@ pub use path::{Goal, LinkNews, Path, SIMULTANEOUS, client_addresses};
 pub use rank::{Approach, Rank};
 pub use shared::Beat;
 pub use status::{BootstrapStatus, Counters, Nat, OverlayPeer, Status, Unreached};
+pub use task::check_mdns_port;
 
 /// The port of the overlay, unless another is configured.
 pub const DEFAULT_PORT: u16 = 4500;

@@ -1,17 +1,16 @@
 //! Turns the peers of a socket, and the addresses of its host, into the swarm's events.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::task::{Context, Poll, Waker};
 
 use futures::stream::{self, BoxStream, SelectAll};
 use futures::{Stream, StreamExt};
-use if_watch::IfEvent;
-use if_watch::tokio::IfWatcher;
 use libp2p::core::transport::{ListenerId, TransportEvent};
 use sinew_link::Transport;
 
 use crate::address;
+use crate::interfaces::{self, Addresses};
 
 type Event<T> = TransportEvent<T, io::Error>;
 
@@ -31,22 +30,23 @@ impl<T: Send + 'static> Listeners<T> {
         listener_id: ListenerId,
         (transport, own): (Transport, SocketAddr),
         peers: impl Stream<Item = (SocketAddr, T)> + Send + 'static,
-    ) -> io::Result<()> {
-        let changes = match own.ip().is_unspecified() {
-            true => IfWatcher::new()?.boxed(),
-            false => stream::iter([Ok(IfEvent::Up(own.ip().into()))]).boxed(),
+    ) {
+        let lists = match own.ip().is_unspecified() {
+            true => interfaces::watch(),
+            false => stream::iter([Addresses::from([own.ip()])]).boxed(),
         };
-        let addresses = changes.filter_map(move |change| async move {
-            let (ip, is_up) = match change {
-                Ok(IfEvent::Up(net)) => (net.addr(), true),
-                Ok(IfEvent::Down(net)) => (net.addr(), false),
-                Err(error) => return Some(Event::ListenerError { listener_id, error }),
-            };
-            let listen_addr = address::of_socket(transport, SocketAddr::new(ip, own.port()));
-            (ip.is_ipv4() == own.is_ipv4()).then(|| match is_up {
-                true => Event::NewAddress { listener_id, listen_addr },
-                false => Event::AddressExpired { listener_id, listen_addr },
-            })
+
+        let mut known = Addresses::new();
+        let addresses = lists.flat_map(move |mut list| {
+            list.retain(|ip| ip.is_ipv4() == own.is_ipv4());
+            let at = |ip: &IpAddr| address::of_socket(transport, SocketAddr::new(*ip, own.port()));
+
+            let gone = known.difference(&list).map(|ip| Event::AddressExpired { listener_id, listen_addr: at(ip) });
+            let new = list.difference(&known).map(|ip| Event::NewAddress { listener_id, listen_addr: at(ip) });
+            let events: Vec<Event<T>> = gone.chain(new).collect();
+
+            known = list;
+            stream::iter(events)
         });
 
         let peers = peers.map(move |(from, upgrade)| {
@@ -55,7 +55,6 @@ impl<T: Send + 'static> Listeners<T> {
         });
         self.events.extend([addresses.boxed(), peers.boxed()]);
         self.waker.wake_by_ref();
-        Ok(())
     }
 
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Event<T>> {

@@ -10,7 +10,7 @@ use libp2p::core::muxing::StreamMuxerBox;
 use libp2p::core::transport::timeout::TransportTimeout;
 use libp2p::core::transport::{Boxed, Transport};
 use libp2p::core::upgrade::Version;
-use libp2p::{PeerId, Swarm, noise, relay, swarm, tcp, yamux};
+use libp2p::{PeerId, Swarm, noise, relay, swarm, yamux};
 use sinew_link::{Identity, MESH_STREAMS, MeshQuic};
 
 use crate::behaviour::{Behaviour, ProtocolNames};
@@ -22,7 +22,7 @@ use crate::names::DnsTransport;
 use crate::quic::Quic;
 use crate::quic_first::QuicFirst;
 use crate::shared::Shared;
-use crate::shared_tcp::SharedTcp;
+use crate::tcp::Tcp;
 use crate::web::WebTransport;
 use crate::{OverlayConfig, OverlayError, address, ended_streams};
 
@@ -40,9 +40,9 @@ pub(crate) fn build(
     let peer = keypair.public().to_peer_id();
     let (relay_transport, relay_client) = relay::client::new(peer);
     let introductions = Introductions::new(config.filter.clone(), Arc::clone(shared));
-    let own = (Quic::new(quic, config.shared_ports.clone()), SharedTcp::new(config.shared_ports.clone()));
+    let own = (Quic::new(quic, config.shared_ports.clone()), Tcp::new(config.shared_ports.clone()));
     let transport = transport(identity, shared, &introductions, own, relay_transport, detours, web)?;
-    let behaviour = Behaviour::new(keypair, names, config, relay_client, shared)?;
+    let behaviour = Behaviour::new(keypair, names, config, relay_client, shared);
     let settings = swarm::Config::with_tokio_executor()
         .with_smart_dial()
         .with_max_negotiating_inbound_streams(64)
@@ -54,7 +54,7 @@ fn transport(
     identity: &Identity,
     shared: &Arc<Shared>,
     introductions: &Arc<Introductions>,
-    (quic, shared_tcp): (Quic, SharedTcp),
+    (quic, tcp): (Quic, Tcp),
     relay: relay::client::Transport,
     detours: DetourTransport,
     web: WebTransport,
@@ -66,8 +66,7 @@ fn transport(
 
     let quic = quic.map(|(peer, muxer), _| (peer, ended_streams::boxed(muxer)));
 
-    let tcp = shared_tcp.or_transport(tcp::tokio::Transport::new(tcp::Config::new().nodelay(true)));
-    let tcp = TransportTimeout::new(tcp.map(|either, _| either.into_inner()), handshakes::TIMEOUT)
+    let tcp = TransportTimeout::new(tcp, handshakes::TIMEOUT)
         .upgrade(Version::V1Lazy)
         .authenticate(noise.clone())
         .multiplex(muxer.clone())

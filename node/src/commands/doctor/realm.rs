@@ -76,15 +76,21 @@ pub(super) fn discovery(config: &Settings, mesh: Option<&api::Mesh>) -> Vec<Line
         .as_deref()
         .or(lost)
         .unwrap_or("fine for the first of a realm. If others are running, open this node's ports to them");
-    let found = match (peers, named) {
-        (0, 0) => Line::unknown("discovery", format!("no other node yet, by {methods}: {why}")),
-        (0, _) => Line::failed(
+    let obstacle = (mdns && peers == 0).then(sinew_node::check_mdns_port).and_then(Result::err);
+    let found = match (peers, named, obstacle) {
+        (_, 0, Some(error)) => Line::failed(
+            "discovery",
+            format!("multicast DNS cannot start: {error}"),
+            "end the program that holds the port, which `ss -ulpn` names, or give the node a bootstrap address",
+        ),
+        (0, 0, _) => Line::unknown("discovery", format!("no other node yet, by {methods}: {why}")),
+        (0, ..) => Line::failed(
             "discovery",
             format!("no other node is found by {methods}"),
             "one address that leads to a node that is up is enough: mesh.bootstrap, the same realm, \
              and the port that `sinew doctor` names there. A secured realm also needs an invite",
         ),
-        (1, _) => Line::passed("discovery", format!("1 other node is connected; configured: {methods}")),
+        (1, ..) => Line::passed("discovery", format!("1 other node is connected; configured: {methods}")),
         _ => Line::passed("discovery", format!("{peers} other nodes are connected; configured: {methods}")),
     };
     std::iter::once(found).chain(bootstrap.iter().map(|row| bootstrap_line(row, peers))).collect()

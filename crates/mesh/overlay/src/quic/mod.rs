@@ -51,7 +51,8 @@ impl Transport for Quic {
             Some(((from, Muxer::after(handshake).boxed()), endpoint))
         };
         let own = (QUIC, endpoint.address());
-        self.listeners.add(id, own, stream::unfold(endpoint, accept)).map_err(TransportError::Other)
+        self.listeners.add(id, own, stream::unfold(endpoint, accept));
+        Ok(())
     }
 
     /// The overlay removes only its reservations at relays.

@@ -65,6 +65,7 @@ impl Task {
                 {
                     self.is_public = true;
                 }
+                self.review_mdns();
                 self.addresses_dirty = true;
             }
             SwarmEvent::ExpiredListenAddr { .. } => self.addresses_dirty = true,

@@ -13,6 +13,7 @@ mod dht;
 mod dials;
 mod event_queue;
 mod messages;
+mod multicast;
 mod observed;
 mod own_addresses;
 mod peer;
@@ -48,6 +49,7 @@ use self::bootstrap::Bootstrap;
 use self::detour_state::Detours;
 use self::event_queue::EventQueue;
 use self::messages::{Inbound, Written};
+pub use self::multicast::check_mdns_port;
 use self::own_addresses::OwnAddresses;
 use self::peer::Peer;
 use self::queries::Dht;
@@ -150,6 +152,8 @@ pub(crate) struct Task {
     opening: HashMap<u64, Opening>,
     /// Peers found by mDNS, with their addresses. They are redialled periodically.
     nearby: HashMap<Libp2pId, HashSet<Multiaddr>>,
+    /// Multicast DNS is wanted, and could not start.
+    lacks_mdns: bool,
 
     /// Listeners of our own addresses, as they were configured.
     listeners: HashMap<ListenerId, String>,
@@ -232,6 +236,7 @@ impl Task {
             requests: HashMap::new(),
             opening: HashMap::new(),
             nearby: HashMap::new(),
+            lacks_mdns: false,
             listeners: HashMap::new(),
             external: HashSet::new(),
             is_public: false,

@@ -4,12 +4,13 @@ use std::io;
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
-use futures::StreamExt;
+use futures::{FutureExt, StreamExt};
 use hashbrown::HashSet;
 use libp2p::core::transport::ListenerId;
 use libp2p::swarm::SwarmEvent;
 use libp2p::{Multiaddr, TransportError};
 use tokio::sync::mpsc;
+use tokio::task::coop::unconstrained;
 use tokio::time::{self, timeout};
 
 use super::bootstrap::Action;
@@ -69,6 +70,13 @@ impl Task {
         };
         // Without a network there is no address to wait for; one may come later.
         timeout(BIND, binding).await.unwrap_or(Ok(()))?;
+
+        // A listener on all interfaces has its addresses all at once, but the swarm reports them one by one.
+        while let Some(event) = unconstrained(self.swarm.next()).now_or_never().flatten() {
+            self.on_swarm(event);
+        }
+
+        self.review_mdns();
         self.update_nat_status();
         self.publish_addresses();
         self.publish_snapshots();

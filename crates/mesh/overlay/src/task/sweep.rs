@@ -60,6 +60,9 @@ impl Task {
         self.test_link(now);
         self.start_pings(now);
         self.review_resting(now);
+        if self.lacks_mdns {
+            self.review_mdns();
+        }
         if self.is_large() {
             self.update_routes();
         }
