@@ -75,6 +75,7 @@ impl Pair {
             first_seq: 1,
             any_headers: false,
             topics: None,
+            arrays: sinew_pubsub::ArrayMessages::default(),
             any_id: false,
             received: now,
             expires: None,

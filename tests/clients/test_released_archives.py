@@ -289,6 +289,23 @@ def test_a_log_of_format_9_is_replayed_by_its_rules(nodes, has):
     assert rows(hub, "kv put purged/c 3")[0]["revision"] == 5
 
 
+@archives_with("format 9")
+def test_a_log_of_format_9_stores_arrays_as_json_until_it_is_upgraded(nodes, has):
+    hub = start(nodes, "hub")
+    samples = HERE.parent.parent / "crates/base/wire/tests/wire/stored/arrays-1"
+    array, mask = (f"pub arrays --file={samples / name} --header=Sinew-Kind=arrays" for name in ("alone", "mask"))
+    run(hub, "stream create arrays --topics=arrays")
+
+    run(hub, f"{array} --level=durable")
+    run(hub, f"{array} --count=2")
+    for level, error in (("durable", b"sinew store upgrade"), ("fire", b"not stored")):
+        assert error in run(hub, f"{mask} --count=2 --level={level}", check=False).stderr
+    wait_until(lambda: payloads(hub, "arrays") == ["[[1.0,-2.5],[0.10000000149011612,0.0]]"] * 3, "the lists are stored")
+
+    run(hub, "store upgrade")
+    run(hub, f"{mask} --level=durable")
+
+
 @archives_with("copies")
 def test_copies_between_a_leaf_and_its_hub_go_on_where_they_were(nodes, has):
     hub, leaf = start_sites(nodes)

@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use futures::future::try_join_all;
 use serde_json::Value;
+use sinew_client::arrays::Array;
 use sinew_client::streams::{CopyDirection, ReadEvent, Start, StreamConfig};
 use sinew_client::{AppError, Client, Event, Identity, Request, Subscription};
 use sinew_tests::{Cluster, Launch, Node, PATIENCE, Place, Site, User, join, soon};
@@ -100,6 +101,24 @@ async fn only_listed_and_wanted_topics_cross_and_none_returns() -> Result<()> {
     }
     let link = uplink(&node).await?;
     ensure!(link["sent"] == 2 && link["received"] == 2, "{link}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn arrays_cross_unchanged() -> Result<()> {
+    let (_, _, (hub, leaf, _identity)) = linked("tls", "--send up,echo").await?;
+    let connect = |node: &Node| Client::builder().server(node.url("tls")).call_deadline(PATIENCE).arrays().connect();
+    let (hub, ship) = tokio::try_join!(connect(&hub), connect(&leaf))?;
+    let mask = Array::from(vec![f32::INFINITY; 50_000]);
+
+    let mut heard = hub.subscribe("up").await?;
+    let _echo = hub.serve("echo").typed_handler(async |array: Array<f32>| Ok(array)).await?;
+    hub.settle(PATIENCE).await?;
+    ensure!(ship.calling("echo").patient().send_typed::<_, Array<f32>>(&mask).await? == mask);
+
+    ship.message("up").json(&mask).publish().await?;
+    let event = soon("a message", heard.next()).await?;
+    ensure!(matches!(event, Some(Event::Message(message)) if message.json::<Array<f32>>()? == mask));
     Ok(())
 }
 

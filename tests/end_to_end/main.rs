@@ -1,6 +1,7 @@
 //! Real nodes in processes of their own, used through the SDK and the command line.
 
 mod access;
+mod arrays;
 mod attention;
 mod bad_input;
 mod calls_across;

@@ -90,6 +90,16 @@ impl Client {
 }
 
 impl Builder {
+    /// Receives [arrays](crate::arrays) as they were sent. Without this, the node converts them to JSON lists, which
+    /// is slow and fails for NaN and infinity. Sending needs no option.
+    ///
+    /// The `body` or `payload` of a value with arrays is then not JSON. Read it with a typed method, with `json`, or
+    /// with [`arrays::parse`](crate::arrays::parse).
+    pub const fn arrays(mut self) -> Self {
+        self.features = self.features.with(Features::ARRAYS);
+        self
+    }
+
     /// Tells the node that this client answers no request that its subscriptions get.
     #[doc(hidden)]
     pub const fn watcher(mut self) -> Self {

@@ -95,12 +95,12 @@ impl<P> Draft<P> {
     /// # }
     /// ```
     pub fn json<T: Serialize + ?Sized>(mut self, content: &T) -> Draft<Vec<u8>> {
-        let payload = crate::json::encode(content).unwrap_or_else(|error| {
+        let (payload, mark) = crate::json::encode(content).unwrap_or_else(|error| {
             self.invalid.get_or_insert_with(|| PublishError::Encode(error.to_string()));
-            Vec::new()
+            (Vec::new(), None)
         });
 
-        if let Some((key, value)) = Mark::for_json(&payload).map(Mark::header) {
+        if let Some((key, value)) = mark.map(Mark::header) {
             self = self.header(key, value);
         }
         self.payload(payload)

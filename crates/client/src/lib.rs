@@ -161,6 +161,7 @@ macro_rules! forward_options {
 }
 
 mod access;
+pub mod arrays;
 mod attention;
 mod backoff;
 pub mod blocking;

@@ -48,6 +48,8 @@ impl Shared {
             state.writer_waits = false;
             state.max_frame = self.config.frame_limits.run.min(sinew_wire::FrameLimits::default().run);
             state.node = Some(welcome.node);
+            state.sends_json = !welcome.features.contains(sinew_wire::Features::RELEASE_0_3_0);
+            state.streams.set_json_limit(state.sends_json.then_some(state.limits.for_streams().payload));
             state.streams.attach();
             let window = state.link_window();
             let mut resuming = 0;

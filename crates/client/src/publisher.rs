@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::BytesMut;
 use sinew_topic::{Pattern, validate_topic};
-use sinew_wire::entry::{Entry, EntryLimits};
+use sinew_wire::entry::{Entries, Entry, EntryLimits};
 use sinew_wire::publish::Flags;
-use sinew_wire::{Limit, Mark};
+use sinew_wire::{Limit, Mark, arrays};
 
 use crate::client::Client;
 use crate::clock::wait_for;
@@ -299,6 +300,10 @@ impl State {
         if self.is_held() || self.window.available() == 0 || self.batch.len() >= MAX_BATCH_BYTES {
             return Ok(None);
         }
+        if self.sends_json && publication.entries.iter().any(|entry| arrays::is_marked(entry.headers)) {
+            return self.append_as_json(publication);
+        }
+
         let has_result = publication.options.wants_result();
         if has_result {
             self.batch.close_run();
@@ -319,6 +324,18 @@ impl State {
             self.batch.close_run();
         }
         Ok(Some(first_seq))
+    }
+
+    #[cold]
+    fn append_as_json(&mut self, publication: &Publication<'_>) -> Result<Option<u64>, PublishError> {
+        let mut block = BytesMut::new();
+        for entry in publication.entries {
+            arrays::entry_as_json(entry, self.limits.payload, &mut block)
+                .map_err(|error| PublishError::Encode(error.to_string()))?;
+        }
+
+        let entries: Vec<_> = Entries::new(&block).map(|(_, entry)| entry).collect();
+        self.append(&Publication { entries: &entries, ..*publication })
     }
 }
 

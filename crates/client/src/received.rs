@@ -128,7 +128,7 @@ impl Message {
     /// # Errors
     /// The payload is not valid JSON for a `T`.
     pub fn json<T: DeserializeOwned>(&self) -> serde_json::Result<T> {
-        crate::json::parse(&self.payload)
+        crate::json::read(&self.payload)
     }
 
     /// Converts the message to its payload.

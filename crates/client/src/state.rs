@@ -127,6 +127,8 @@ pub(crate) struct State {
     pub(crate) max_frame: usize,
     /// The node of the current or last link.
     pub(crate) node: Option<PeerId>,
+    /// That node knows no arrays, so the client converts them to JSON.
+    pub(crate) sends_json: bool,
     /// The number of blocked senders.
     pub(crate) waiting: usize,
     /// Entry bytes that have overtaken the first blocked sender.

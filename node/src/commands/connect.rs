@@ -46,6 +46,12 @@ pub(crate) async fn connect_watcher(common: &Common, name: &str) -> anyhow::Resu
     builder.reconnect(Reconnect::default()).connect().await.map_err(|error| explained(error, common))
 }
 
+/// Like [`connect`], for a command that stores messages again. It gets their arrays unchanged, and reconnects.
+pub(crate) async fn connect_copier(common: &Common, name: &str) -> anyhow::Result<Client> {
+    let builder = Target::of(common)?.builder(common, name).arrays();
+    builder.reconnect(Reconnect::default()).connect().await.map_err(|error| explained(error, common))
+}
+
 /// Like [`connect`], for a command about the node that it connects to. It never takes another node than those named.
 pub(crate) async fn connect_to_named(common: &Common, name: &str) -> anyhow::Result<Client> {
     let builder = Target::of(common)?.builder(common, name).discover_servers(false);

@@ -132,6 +132,8 @@ impl DataFlags {
     const MARK_SHIFT: u32 = Self::MARK_0.0.trailing_zeros();
 
     /// The mark of the item that ends here. Only peers with [`crate::Features::RELEASE_0_2_0`] may get one.
+    ///
+    /// [`Mark::Arrays`] is on each part of its item, and of its result.
     pub fn mark(self) -> Option<Mark> {
         Mark::numbered(self.0 >> Self::MARK_SHIFT)
     }

@@ -98,6 +98,10 @@ impl Features {
     /// The client answers no request that its subscriptions get. Not among [`Features::OURS`].
     pub const WATCHER: Self = Self(1 << 36);
 
+    /// The client reads [arrays](crate::arrays), and gets them as JSON otherwise. Not among [`Features::OURS`]. A node
+    /// reads them if it has [`Features::RELEASE_0_3_0`].
+    pub const ARRAYS: Self = Self(1 << 37);
+
     /// Features that every supported node has, so this release does not test them. Older clients do.
     const COMMON: Self = Self(0x2834_680a_e91f_b800);
 

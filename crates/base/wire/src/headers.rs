@@ -36,6 +36,11 @@ impl<'a> Headers<'a> {
         Ok(Self(bytes))
     }
 
+    /// For a search, which ends at a malformed header.
+    pub(crate) const fn unchecked(bytes: &'a [u8]) -> Self {
+        Self(bytes)
+    }
+
     /// The encoded form.
     pub const fn as_bytes(&self) -> &'a [u8] {
         self.0

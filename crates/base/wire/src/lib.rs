@@ -21,6 +21,7 @@
 
 #![warn(missing_docs)]
 
+pub mod arrays;
 mod bits;
 pub mod call;
 pub mod cause;

@@ -24,13 +24,15 @@ pub enum Mark {
     Utf8 = 5,
     /// JSON that contains bytes in both forms.
     Mixed = 6,
+    /// A value with [arrays](crate::arrays). Only for a peer that [reads them](crate::Features::ARRAYS).
+    Arrays = 7,
 }
 
 impl Mark {
     /// The header of every mark but [`Mark::Text`]. Its value is the mark's [name](Self::name).
     pub const HEADER: &str = "Sinew-Kind";
 
-    const ALL: [Self; 6] = [Self::Text, Self::Bytes, Self::Json, Self::Base64, Self::Utf8, Self::Mixed];
+    const ALL: [Self; 7] = [Self::Text, Self::Bytes, Self::Json, Self::Base64, Self::Utf8, Self::Mixed, Self::Arrays];
 
     /// The mark in these headers.
     pub fn of(headers: Headers<'_>) -> Option<Self> {
@@ -80,6 +82,7 @@ impl Mark {
             Self::Base64 => "base64",
             Self::Utf8 => "utf8",
             Self::Mixed => "mixed",
+            Self::Arrays => "arrays",
         }
     }
 
@@ -100,6 +103,7 @@ impl Mark {
             Self::Base64 => b"\x0a\x06\0Sinew-Kindbase64",
             Self::Utf8 => b"\x0a\x04\0Sinew-Kindutf8",
             Self::Mixed => b"\x0a\x05\0Sinew-Kindmixed",
+            Self::Arrays => b"\x0a\x06\0Sinew-Kindarrays",
         }
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
 use sinew_wire::call::{Flags, Inquiry, MAX_CHUNK, Request, Strategy, encode_cancel};
-use sinew_wire::{Headers, Limit, PeerId, Refusal, rollout};
+use sinew_wire::{Headers, Limit, PeerId, Refusal, arrays, rollout};
 use tokio::time::Instant;
 use tracing::Span;
 
@@ -234,9 +234,9 @@ impl CallSpec<'_> {
         let is_own = !self.options.is_stream() && shared.state.lock().serves(self.name);
         let target = Target { procedure: (!needs_stream_slot).then_some(self.name), is_own };
         if let Some(slot) = slots.try_take(target)
-            && let Some(pipe) = self.try_send(shared)?
+            && let Some(sent) = self.try_send(shared)?
         {
-            return Ok(self.opened(client, pipe, slot));
+            return Ok(self.opened(client, sent, slot));
         }
 
         // An endless stream needs its slot only until it is accepted.
@@ -247,8 +247,8 @@ impl CallSpec<'_> {
         // Only this slow path needs a timer. The session's tick covers open calls.
         let opening = async {
             let slot = self.wait_for_slot(shared, slots, target).await;
-            let pipe = wait_for(&shared.call_room, || self.try_send(shared).transpose()).await?;
-            Ok(self.opened(client, pipe, slot))
+            let sent = wait_for(&shared.call_room, || self.try_send(shared).transpose()).await?;
+            Ok(self.opened(client, sent, slot))
         };
         // Boxed, so that the timers do not enlarge the future of every call.
         let opening = Box::pin(opening);
@@ -268,19 +268,20 @@ impl CallSpec<'_> {
         taking.await
     }
 
-    fn opened(&self, client: &Client, pipe: Arc<CallerPipe>, slot: CallSlot) -> Arc<OpenCall> {
+    fn opened(&self, client: &Client, (pipe, json): Sent, slot: CallSlot) -> Arc<OpenCall> {
         Arc::new(OpenCall {
             client: client.clone(),
             procedure: self.name.to_owned(),
             version: self.version().map(str::to_owned),
             pipe,
+            json,
             slot: Mutex::new(Some(slot)),
             span: self.span.clone(),
         })
     }
 
     /// Sends the request now. Returns `None` if there is no room or no connection.
-    fn try_send(&self, shared: &Shared) -> Result<Option<Arc<CallerPipe>>, CallError> {
+    fn try_send(&self, shared: &Shared) -> Result<Option<Sent>, CallError> {
         let now = Instant::now();
         if self.until <= now {
             return Err(CallError::TimedOut { maybe_executed: false });
@@ -290,10 +291,27 @@ impl CallSpec<'_> {
             if state.results.is_draining {
                 return Ok(None);
             }
-            Ok(state.begin_call(self, now)?.inspect(|_| shared.start_ticking(state)))
+            let sent = if state.sends_json && arrays::is_marked(self.headers) && state.has_room() {
+                self.begin_as_json(state, shared.config.max_call_bytes, now)?
+            } else {
+                state.begin_call(self, now)?.map(|pipe| (pipe, None))
+            };
+            Ok(sent.inspect(|_| shared.start_ticking(state)))
         })
     }
+
+    #[cold]
+    fn begin_as_json(&self, state: &mut State, limit: usize, now: Instant) -> Result<Option<Sent>, CallError> {
+        let converted = arrays::value_as_json(self.headers, &self.body, limit);
+        let (headers, json) = converted.map_err(|error| CallError::Encode(error.to_string()))?;
+
+        let spec = CallSpec { headers: &headers, body: json.into(), ..self.clone() };
+        Ok(state.begin_call(&spec, now)?.map(|pipe| (pipe, Some(spec.body))))
+    }
 }
+
+/// A request that was sent, and its argument if that was converted to JSON.
+type Sent = (Arc<CallerPipe>, Option<Bytes>);
 
 /// The last attempt's error must not deny what an earlier one may have done.
 fn of_all_attempts(error: CallError, maybe_executed: bool) -> CallError {
@@ -310,6 +328,8 @@ pub(crate) struct OpenCall {
     procedure: String,
     version: Option<String>,
     pub(crate) pipe: Arc<CallerPipe>,
+    /// The argument, if the client has converted its arrays.
+    json: Option<Bytes>,
     /// `None` for an endless stream that was accepted.
     slot: Mutex<Option<CallSlot>>,
     span: Span,
@@ -358,6 +378,7 @@ impl OpenCall {
 
     /// Sends the part of an argument that did not fit into the request frame.
     pub(crate) async fn send_rest(&self, body: &Bytes) {
+        let body = self.json.as_ref().unwrap_or(body);
         if body.len() > MAX_CHUNK {
             // If the call has ended, its result has the reason.
             let _ended = self.writer().last(body.slice(MAX_CHUNK..)).await;

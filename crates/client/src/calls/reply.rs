@@ -31,8 +31,9 @@ impl Reply {
     pub fn json<T: DeserializeOwned>(&self) -> Result<T, CallError> {
         // Only for a type without content. For an `Option` or a `Value`, an empty result is still an error.
         let is_unit = self.body.is_empty() && size_of::<T>() == 0;
-        let json = if is_unit { b"null" } else { &self.body[..] };
-        crate::json::parse(json).map_err(|error| CallError::Decode(error.to_string()))
+        let null = Bytes::from_static(b"null");
+        crate::json::read(if is_unit { &null } else { &self.body })
+            .map_err(|error| CallError::Decode(error.to_string()))
     }
 
     /// Headers of the result.

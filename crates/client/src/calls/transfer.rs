@@ -7,6 +7,7 @@ use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes, BytesMut};
 use sinew_wire::Mark;
+use sinew_wire::arrays::Payload;
 use sinew_wire::call::{Data, DataFlags, MAX_CHUNK, encode_credit};
 
 use crate::calls::inflow::Taken;
@@ -143,8 +144,13 @@ impl<E> ItemWriter<E> {
     }
 
     /// Sends an item. If cancelled, either nothing was sent or the remainder is sent before the next item.
-    pub(crate) async fn item(&mut self, mut item: Bytes, mark: Option<Mark>) -> Result<(), SendError> {
+    pub(crate) async fn item(&mut self, mut item: Bytes, mut mark: Option<Mark>) -> Result<(), SendError> {
         let limit = self.shared.config.max_call_bytes;
+        if mark == Some(Mark::Arrays) && self.shared.state.lock().sends_json {
+            let converted =
+                Payload::parse(&item).and_then(|payload| Ok((payload.form(), payload.to_json(limit)?.into())));
+            (mark, item) = converted.map_err(|error| SendError::Encode(error.to_string()))?;
+        }
         if item.len() > limit {
             return Err(SendError::TooLarge { actual: item.len(), limit });
         }
@@ -168,9 +174,9 @@ impl<E> ItemWriter<E> {
     }
 
     /// Sends parts of a body until the remainder fits into one frame.
-    pub(crate) async fn all_but_last(&self, body: &mut Bytes) -> Result<(), SendError> {
+    pub(crate) async fn all_but_last(&self, body: &mut Bytes, mark: Option<Mark>) -> Result<(), SendError> {
         while body.len() > MAX_CHUNK {
-            self.part(body, DataFlags::default()).await?;
+            self.part(body, on_each_part(mark)).await?;
         }
         Ok(())
     }
@@ -189,7 +195,7 @@ impl<E> ItemWriter<E> {
     async fn part(&self, bytes: &mut Bytes, end: DataFlags) -> Result<(), SendError> {
         loop {
             let room = self.shared.call_room.notified();
-            match self.shared.with(|state| self.try_part(state, bytes, DataFlags::default(), end))? {
+            match self.shared.with(|state| self.try_part(state, bytes, on_each_part(end.mark()), end))? {
                 PartSent::Yes(len) => {
                     bytes.advance(len);
                     break;
@@ -263,6 +269,11 @@ impl<E> ItemWriter<E> {
         state.turns.record(call, len);
         Ok(PartSent::Yes(len))
     }
+}
+
+/// Each part of a value with arrays has the mark, so that the node can convert the value from its first part on.
+fn on_each_part(mark: Option<Mark>) -> DataFlags {
+    DataFlags::default().marked(mark.filter(|mark| *mark == Mark::Arrays))
 }
 
 /// A wait for room in the outgoing queue.

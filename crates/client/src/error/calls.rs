@@ -239,7 +239,7 @@ impl AppError {
     /// Creates an error with a JSON body, which the caller reads with [`CallError::application`]. If serialization
     /// fails, the body is that failure's text.
     pub fn json<T: Serialize + ?Sized>(code: u16, error: &T) -> Self {
-        match crate::json::encode(error) {
+        match crate::json::encode_lists(error) {
             Ok(body) => Self::new(code, body),
             Err(invalid) => Self { code, ..Self::text(invalid) },
         }
@@ -301,4 +301,7 @@ pub enum SendError {
         /// [`Builder::max_call_bytes`](crate::Builder::max_call_bytes).
         limit: usize,
     },
+    /// The item has arrays that JSON cannot hold, and the client's node is older than release 0.3.0.
+    #[error("cannot encode the item as JSON: {0}")]
+    Encode(String),
 }

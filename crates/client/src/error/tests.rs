@@ -157,6 +157,7 @@ fn errors_of_services_and_calls_say_their_cause_once() {
     every!(SendError {
         Ended => SendError::Ended,
         NotWanted => SendError::NotWanted,
+        Encode => SendError::Encode("not JSON".to_owned()),
         TooLarge => SendError::TooLarge { actual: 2, limit: 1 },
     });
     every!(CallError {

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use sinew_wire::call::{Answerer, Flags, MAX_CHUNK, Reply, Status, refused_body};
-use sinew_wire::{Headers, Limit, Refusal, USE_AN_OBJECT};
+use sinew_wire::{Headers, Limit, Mark, Refusal, USE_AN_OBJECT, arrays};
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 
@@ -34,6 +34,9 @@ use crate::trace::spans::HandlerSpan;
 /// The application error code for an oversized result. An application error is used because callers of every version
 /// read it as "executed".
 const TOO_LARGE: u16 = 413;
+
+/// The same for a result with arrays that JSON cannot hold.
+const NOT_ACCEPTABLE: u16 = 406;
 
 /// Returns a function that spawns a worker task for `handler`, inside the client's hook if it has one.
 pub(crate) fn spawner<F, Fut, R>(shared: &Arc<Shared>, name: &str, handler: F) -> Spawn
@@ -277,6 +280,17 @@ impl PendingReply {
         Self { status, code, headers: Bytes::new(), body: body.into() }
     }
 
+    /// A result with arrays, for a node that knows none.
+    fn as_json(response: &Response, limit: usize) -> Self {
+        match arrays::value_as_json(&response.headers, &response.body, limit) {
+            Ok((headers, json)) => Self { status: Status::Ok, code: 0, headers: headers.freeze(), body: json.into() },
+            Err(error) => {
+                let text = format!("the provider's node reads arrays only as JSON, but {error}");
+                Self::failure(Status::Application, NOT_ACCEPTABLE, text)
+            }
+        }
+    }
+
     /// The argument is larger than `limit`: the handler did not get it.
     fn refused_argument(limit: usize) -> Self {
         let refusal = Refusal::Limit { limit: Limit::CallBytes, allowed: limit as u64 };
@@ -297,6 +311,9 @@ async fn answer(shared: &Arc<Shared>, procedure: &Procedure, pipe: &Arc<Provider
         Execution::Result(_) if pipe.is_mid_item() => {
             PendingReply::failure(Status::Unknown, 0, "the handler has ended in the middle of an item")
         }
+        Execution::Result(response) if arrays::is_marked(&response.headers) && shared.state.lock().sends_json => {
+            PendingReply::as_json(&response, limit)
+        }
         Execution::Result(response) => {
             PendingReply { status: Status::Ok, code: 0, headers: response.headers.freeze(), body: response.body }
         }
@@ -316,7 +333,8 @@ async fn answer(shared: &Arc<Shared>, procedure: &Procedure, pipe: &Arc<Provider
     }
     if pending.body.len() > MAX_CHUNK {
         let writer = ItemWriter::new(Arc::clone(shared), Arc::clone(pipe));
-        if writer.all_but_last(&mut pending.body).await.is_err() {
+        let mark = Mark::of(Headers::decode(&pending.headers).unwrap_or_default());
+        if writer.all_but_last(&mut pending.body, mark).await.is_err() {
             return stopped(shared, procedure, pipe, true).await;
         }
     }

@@ -99,7 +99,7 @@ impl Request {
     /// # Errors
     /// Application error 400 if the argument is not valid JSON for a `T`.
     pub fn json<T: DeserializeOwned>(&self) -> Result<T, AppError> {
-        json::parse(&self.body).map_err(|error| AppError::new(400, error.to_string()))
+        json::read(&self.body).map_err(|error| AppError::new(400, error.to_string()))
     }
 
     /// Reads the argument of a typed handler.

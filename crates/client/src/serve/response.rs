@@ -24,8 +24,8 @@ impl Response {
     /// # Errors
     /// Serialization failed, as it does for NaN, and for a map with compound keys.
     pub fn json<T: Serialize + ?Sized>(result: &T) -> Result<Self, AppError> {
-        let body = crate::json::encode(result)?;
-        let headers = Mark::for_json(&body).map_or(&[][..], Mark::encoded).into();
+        let (body, mark) = crate::json::encode(result)?;
+        let headers = mark.map_or(&[][..], Mark::encoded).into();
         Ok(Self { body: body.into(), headers })
     }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use sinew_connection::clock;
 use sinew_topic::validate_topic;
+use sinew_wire::arrays;
 use sinew_wire::entry::Entry;
 use sinew_wire::publish::Flags;
 use sinew_wire::stream::{Append, Operation, Part, Rejection};
@@ -149,7 +150,8 @@ impl Shared {
         entry: &Entry<'_>,
         options: StoreOptions,
     ) -> Result<Receipt, StreamError> {
-        let is_plain = entry.id.is_empty() && options == StoreOptions::default();
+        // A message with arrays joins no run, because it may grow to JSON.
+        let is_plain = entry.id.is_empty() && options == StoreOptions::default() && !arrays::is_marked(entry.headers);
         {
             let mut state = self.state.lock();
             check_entry(entry, &state.limits.for_streams())?;

@@ -65,6 +65,11 @@ pub(crate) struct StreamTable {
 }
 
 impl StreamTable {
+    /// For a node that knows no arrays: the largest payload that the client may make of them.
+    pub(crate) const fn set_json_limit(&mut self, limit: Option<usize>) {
+        self.writes.json_limit = limit;
+    }
+
     pub(crate) fn attach(&mut self) {
         self.is_attached = true;
         self.update_due();

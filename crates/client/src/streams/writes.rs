@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use bytes::BytesMut;
 use futures::FutureExt;
 use sinew_connection::clock;
+use sinew_wire::arrays::{self, ArrayError};
 use sinew_wire::entry::Entry;
 use sinew_wire::stream::{
     Appended, ConsumerRef, Operation, Rejection, Request, Response, Sequence, Series, Verdict, encode_frame,
@@ -17,6 +18,7 @@ use tokio::sync::oneshot;
 
 use super::error::{StreamError, Ticket};
 use super::receipt::Receipt;
+use crate::error::messages::PublishError;
 
 /// Set in the request id of a write. The other bits are its number.
 pub(super) const WRITE_ID: u64 = 1 << 63;
@@ -77,6 +79,18 @@ struct Write {
     overdue: bool,
 }
 
+impl Write {
+    fn convert_arrays(&mut self, limit: usize) -> Result<(), ArrayError> {
+        if let Operation::Schedule { schedule: Some(schedule), .. } = &mut self.operation {
+            schedule.convert_arrays()?;
+        }
+        if arrays::any_in(&self.entries) {
+            self.entries = arrays::entries_as_json(&self.entries, limit)?;
+        }
+        Ok(())
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Writes {
     open: BTreeMap<u64, Box<Write>>,
@@ -96,6 +110,10 @@ pub(super) struct Writes {
     problem: Option<String>,
     /// The writes from before this time are in no series.
     singly_until: Option<Instant>,
+    /// Set while the node knows no arrays: the largest payload that the client may make of them.
+    pub(super) json_limit: Option<usize>,
+    /// The writes up to this number have no arrays.
+    converted: u64,
 }
 
 impl Writes {
@@ -231,7 +249,26 @@ impl Writes {
         (!held).then(|| Sequence { number, previous: previous(), oldest })
     }
 
+    /// Converts the arrays of the open writes, and fails those that JSON cannot hold.
+    fn convert_arrays(&mut self, limit: usize) {
+        let first = std::mem::replace(&mut self.converted, self.last_number) + 1;
+        let mut failed = Vec::new();
+        for (&number, write) in self.open.range_mut(first..) {
+            let before = write.entries.len();
+            if let Err(error) = write.convert_arrays(limit) {
+                failed.push((number, PublishError::Encode(error.to_string())));
+            }
+            self.bytes = self.bytes + write.entries.len() - before;
+        }
+
+        failed.into_iter().for_each(|(number, error)| self.abandon(number, error.into()));
+    }
+
     pub(super) fn send(&mut self, out: &mut BytesMut) {
+        if let Some(limit) = self.json_limit {
+            self.convert_arrays(limit);
+        }
+
         while let Some(sequence) = self.sendable() {
             let created = self.open[&sequence.number].created;
             let may_join = self.failures == 0 && self.singly_until.is_none_or(|until| created >= until);

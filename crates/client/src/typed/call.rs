@@ -32,7 +32,7 @@ impl<A: Serialize, R: DeserializeOwned, E: DeserializeOwned> Procedure<A, R, E> 
         ProcedureCall { procedure: self, builder: client.calling(self.name()) }
     }
 
-    fn outcome(self, answer: Result<(&[u8], Option<Mark>), &CallError>) -> Result<R, ProcedureError<E>> {
+    fn outcome(self, answer: Result<(&Bytes, Option<Mark>), &CallError>) -> Result<R, ProcedureError<E>> {
         let (body, mark) = answer.map_err(|cause| self.failure(cause.clone()))?;
         decode(body, mark).map_err(|error| ProcedureError::Call(CallError::Decode(error.to_string())))
     }
@@ -86,7 +86,7 @@ impl<A: Serialize, R: DeserializeOwned, E: DeserializeOwned> ProcedureCall<A, R,
     pub async fn send(self, argument: &A) -> Result<R, ProcedureError<E>> {
         let (builder, body) = self.builder.with_json(argument).map_err(ProcedureError::Call)?;
         let reply = builder.send(body).await;
-        self.procedure.outcome(reply.as_ref().map(|reply| (&reply.body[..], Mark::of(reply.headers()))))
+        self.procedure.outcome(reply.as_ref().map(|reply| (&reply.body, Mark::of(reply.headers()))))
     }
 
     /// Calls all providers at once, and yields their answers as they arrive. See [`CallBuilder::gather`].
@@ -104,7 +104,7 @@ impl<A: Serialize, R: DeserializeOwned, E: DeserializeOwned> ProcedureCall<A, R,
 
         Ok(answers.map(move |answer| {
             let GatheredAnswer { node, provider, instance, result, mark } = answer?;
-            let result = procedure.outcome(result.as_ref().map(|body| (&body[..], mark)));
+            let result = procedure.outcome(result.as_ref().map(|body| (body, mark)));
             Ok(ProcedureAnswer { node, provider, instance, result })
         }))
     }

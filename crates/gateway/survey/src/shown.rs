@@ -42,7 +42,11 @@ pub fn last(topic: &str, last: &LastMessage, retained: bool, preview: Option<usi
         message: json::Message<'a>,
         size: usize,
     }
-    let ((_, entry), publisher) = (Entries::new(&last.entry).next()?, last.publisher.to_string());
+    let json = sinew_wire::arrays::entries_as_json(&last.entry, sinew_wire::MAX_STORED_PAYLOAD);
+
+    // The payload that JSON cannot hold is shown like any other bytes.
+    let ((_, entry), publisher) =
+        (Entries::new(json.as_deref().unwrap_or(&last.entry)).next()?, last.publisher.to_string());
     let message = message(topic, Entry { payload: start_of(entry.payload, preview), ..entry }, &publisher, last.seq);
     serde_json::to_value(Last { message: json::Message { retained, ..message }, size: entry.payload.len() }).ok()
 }

@@ -107,7 +107,7 @@ pub use reach::NodeInterest;
 pub use realm_interest::{EarlyMessages, LostNode};
 pub use retained::view::RetainedView;
 pub use roll_call::{Attendance, RollCall};
-pub use run::{Block, Origin, Priority, Run, Slice};
+pub use run::{ArrayMessages, Block, Origin, Priority, Run, Slice};
 pub use session::SessionQueue;
 pub use shared_queue::item::Queued;
 pub use shortfall::RealmInterest;

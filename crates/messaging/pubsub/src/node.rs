@@ -15,6 +15,7 @@ mod slots;
 pub(crate) mod stats;
 mod thinning;
 
+use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -42,6 +43,7 @@ use crate::node::slots::Slots;
 use crate::node_queue::{Forwarded, InFlight, Sent, encode_forward};
 use crate::reach::{Listener, Recipients};
 use crate::reply;
+use crate::retained::value::Value;
 use crate::run::{Origin, Priority};
 use crate::subscriber::{Backlog, Load, Shared, wake_all};
 
@@ -181,6 +183,14 @@ impl Remote {
 
     pub(crate) fn is_current_release(&self) -> bool {
         self.is_current_release.load(Ordering::Relaxed)
+    }
+
+    /// A retained value as that node can read it. One that JSON cannot hold deletes the older value there.
+    pub(crate) fn readable<'a>(&self, value: &'a Value) -> Cow<'a, Value> {
+        if self.is_current_release() || !value.has_arrays() {
+            return Cow::Borrowed(value);
+        }
+        Cow::Owned(value.to_json(self.shared.json_payload()).unwrap_or_else(|| value.deletion(value.stamp())))
     }
 
     pub(crate) fn is_away(&self) -> bool {
@@ -349,6 +359,8 @@ impl Remote {
             if state.queue.is_too_late(&item, capacity, now) {
                 state.slots.abandon(&item);
                 self.drop_locked(state, &item, DropReason::Expired);
+            } else if !self.is_current_release() && item.slice.has_arrays() {
+                self.send_as_json(state, item, now);
             } else if item.slice.is_requests() {
                 self.send_requests(state, item, piece, now);
             } else {
@@ -417,6 +429,20 @@ impl Remote {
             item.slice = reply::with_prefix(&item.slice, *node, max_headers, &self.shared.budget);
         }
         self.send(state, item, piece, now);
+    }
+
+    /// Sends a run with arrays to a node that does not read them. Its parts go whole, because one that is put back for
+    /// its next piece would be overtaken by the others.
+    #[cold]
+    fn send_as_json(&self, state: &mut State, item: Forwarded, now: Instant) {
+        for part in item.slice.json_parts() {
+            let forwarded = |slice| Forwarded::new(slice, Arc::clone(&item.to));
+            match self.shared.as_json(part).map(forwarded).map_err(forwarded) {
+                Ok(part) if part.slice.is_requests() => self.send_requests(state, part, usize::MAX, now),
+                Ok(part) => self.send_run(state, part, now),
+                Err(part) => self.drop_locked(state, &part, DropReason::NoJsonForm),
+            }
+        }
     }
 
     /// The acked shares of a run, kept for other members in case the node is lost before it confirms them.

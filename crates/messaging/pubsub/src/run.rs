@@ -1,9 +1,10 @@
 //! Runs, their validation, and the slices of them that queues hold.
 
+mod arrays;
 mod mixed;
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -103,6 +104,21 @@ pub struct Run {
     pub ack: Option<Arc<Ack>>,
     /// Its reservation of queue memory. `None` if the budget was exhausted; such a run is never queued.
     pub memory: Option<Reservation>,
+    /// Begins as the default.
+    pub arrays: ArrayMessages,
+}
+
+/// The messages of a run that have arrays. They are searched when the first reader of JSON needs them.
+#[derive(Debug, Default)]
+pub struct ArrayMessages(OnceLock<Box<[ArrayMessage]>>);
+
+#[derive(Debug)]
+struct ArrayMessage {
+    /// Its place in the entries.
+    start: u32,
+    end: u32,
+    /// Its conversion, or `None` if that has failed.
+    json: OnceLock<Option<Arc<Run>>>,
 }
 
 impl Run {
@@ -141,6 +157,7 @@ impl Run {
             stamp: 0.into(),
             ack: None,
             memory: None,
+            arrays: ArrayMessages::default(),
         }
     }
 
@@ -448,6 +465,7 @@ impl Slice {
             stamp: self.stamp().into(),
             ack: run.ack.clone(),
             memory: budget.try_reserve(entries.len() + Run::OVERHEAD),
+            arrays: ArrayMessages::default(),
             entries,
             ..**run
         };
@@ -535,6 +553,7 @@ pub(crate) mod testing {
             stamp: 0.into(),
             ack: None,
             memory: None,
+            arrays: ArrayMessages::default(),
         };
         Slice::whole(Arc::new(run))
     }

@@ -45,6 +45,7 @@ impl PubSub {
     pub fn capture_queue(&self, limits: Limits, acknowledge: Acknowledge) -> SessionQueue {
         let queue = self.session_queue(Permit::unrestricted(), limits);
         queue.client.capture.get_or_init(|| acknowledge);
+        queue.set_reads_arrays(true);
         queue
     }
 }
@@ -167,6 +168,11 @@ impl SessionQueue {
     /// Says how many messages of a token an offline session has queued and dropped. It is no subscriber of the others.
     pub fn report(&self, token: u64, queued: u64, dropped: u64) {
         self.client.settle(token, Outcome { matched: queued + dropped, delivered: queued, dropped, unknown: 0 });
+    }
+
+    /// Whether the reader gets arrays as they are. By default it gets JSON, or a gap if JSON cannot hold them.
+    pub fn set_reads_arrays(&self, on: bool) {
+        self.queue.reads_arrays.store(on, Ordering::Relaxed);
     }
 
     /// Whether a full queue blocks publishers that want a report, as policy `block` does. Off by default.

@@ -39,6 +39,8 @@ pub(crate) struct SharedQueue {
     is_searching: AtomicBool,
     /// It has dropped a message because it was full.
     pub(crate) has_overflowed: AtomicBool,
+    /// Unless this is set, the reader gets arrays as JSON.
+    pub(crate) reads_arrays: AtomicBool,
     pub(crate) shared: Arc<Shared>,
     state: Mutex<State>,
     /// Has its own lock, because a result may be settled under the lock of this or any other queue.
@@ -86,6 +88,7 @@ impl SharedQueue {
             ready: Notify::new(),
             is_searching: AtomicBool::new(false),
             has_overflowed: AtomicBool::new(false),
+            reads_arrays: AtomicBool::new(false),
             shared,
             state: Mutex::new(state),
             results: Mutex::default(),
@@ -269,6 +272,7 @@ impl SharedQueue {
     }
 
     fn next(&self, state: &mut State, max: Limits, reads_lists: bool, permit: &Permit, now: Instant) -> Option<Popped> {
+        let reads_arrays = self.reads_arrays.load(Relaxed);
         loop {
             if let Some(subscription) = state.gaps.uncounted.pop_first() {
                 return Some(Queued::Gap { subscription, missed: UNCOUNTED }.into());
@@ -296,6 +300,7 @@ impl SharedQueue {
                     true => max.bytes.min(sinew_wire::entry::prefix_len(front.block(), messages)),
                     false => max.bytes,
                 };
+                let bytes = if reads_arrays { bytes } else { bytes.min(front.json_part_len()) };
                 verdict = front.is_mixed().then(|| match permit.is_unrestricted() {
                     true => (true, bytes),
                     false => front.first_verdict(bytes, |topic| permit.may(Verb::Subscribe, topic)),
@@ -311,8 +316,15 @@ impl SharedQueue {
             } else if item.slice.is_expired(now) {
                 self.drop_queued(&mut state.gaps, item, DropReason::Expired);
             } else {
+                let slice = match if reads_arrays { Ok(item.slice) } else { self.shared.as_json(item.slice) } {
+                    Ok(slice) => slice,
+                    Err(slice) => {
+                        self.drop_queued(&mut state.gaps, Item { slice, ..item }, DropReason::NoJsonForm);
+                        continue;
+                    }
+                };
                 let subscriptions = Arc::clone(&item.feed.numbers);
-                let queued = Queued::Messages { slice: item.slice, subscriptions, confirm: None };
+                let queued = Queued::Messages { slice, subscriptions, confirm: None };
                 return Some(Popped { queued, awaits_reader: item.awaits_reader });
             }
         }

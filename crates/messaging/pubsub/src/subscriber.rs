@@ -67,6 +67,18 @@ impl Shared {
         }
     }
 
+    /// The largest payload that the node makes for a reader of JSON. The publisher could not have sent more either.
+    #[inline]
+    pub(crate) fn json_payload(&self) -> usize {
+        self.forwarding.limits.entry.payload
+    }
+
+    /// One of the [parts](Slice::json_parts) of a slice, for a reader of JSON. Fails with the message that it must miss.
+    #[inline]
+    pub(crate) fn as_json(&self, part: Slice) -> Result<Slice, Slice> {
+        part.into_json(self.json_payload(), &self.budget)
+    }
+
     /// The largest payload for a peer that has not said that it accepts large ones.
     #[inline]
     pub(crate) fn small_payload(&self) -> usize {

@@ -499,6 +499,12 @@ impl Source for Subscription {
             oldest.get_or_insert(slice.run().received);
             let must_split = slice.is_mixed() && !self.client.features.contains(Features::MIXED_RUNS);
             sent += match must_split || oversized::is_any(&slice, self.client.features, &self.shared) {
+                _ if slice.run().any_headers
+                    && !self.client.features.contains(Features::ARRAYS)
+                    && slice.has_arrays() =>
+                {
+                    self.write_as_json(&mut state, slice, now, batch)
+                }
                 true => self.write_adapted(&mut state, &slice, now, batch),
                 false => self.write_slice(&mut state, slice, now, batch),
             };

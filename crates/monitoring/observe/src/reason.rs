@@ -64,6 +64,8 @@ reasons! {
         HeadersTooLarge = "headers_too_large",
         /// The payload is larger than a client accepts.
         PayloadTooLarge = "payload_too_large",
+        /// The subscriber reads no arrays, and JSON cannot hold the message.
+        NoJsonForm = "no_json_form",
         /// This node has stalled with a stored message, and its publisher has sent newer ones through another.
         Overtaken = "overtaken",
     }

@@ -65,6 +65,11 @@ impl CallBridge {
         }
     }
 
+    /// Whether the other realm gets arrays as they are, instead of JSON.
+    pub(crate) fn set_reads_arrays(&self, on: bool) {
+        self.endpoint.set_reads_arrays(on);
+    }
+
     /// Returns what to tell the other realm, now that a service has this many instances here.
     pub(crate) fn changed(&mut self, name: Arc<str>, instances: u32) -> Option<Message> {
         let own = u32::from(matches!(self.theirs.get(&*name), Some(Some(_))));
@@ -137,6 +142,7 @@ impl CallBridge {
     /// Fails the open calls, and keeps the services.
     pub(crate) fn abandon(&mut self, now: Instant) {
         let mut next = Self::new(self.services.clone(), self.owner.peer, self.permit.clone());
+        next.set_reads_arrays(self.endpoint.reads_arrays());
         next.offered = std::mem::take(&mut self.offered);
         next.theirs = self.theirs.keys().map(|name| (name.clone(), None)).collect();
         next.renew(now);

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Instant;
 
+use bytes::{Bytes, BytesMut};
 use sinew_connection::clock::Stamp;
 use sinew_core::{Batch, Interval};
 use sinew_observe::DropReason;
@@ -12,6 +13,8 @@ use sinew_topic::{Pattern, PatternTrie};
 use sinew_uplink::message::{self, Message, To, encode};
 use sinew_uplink::origin::{Source, came_by};
 use sinew_uplink::{Backlog, Lane, MAX_MESSAGE, MAX_WANTS, Pipe, Want};
+use sinew_wire::arrays;
+use sinew_wire::retained::Record;
 use sinew_wire::stream::DURABLE_INSTANCE;
 
 use crate::board::Terms;
@@ -234,11 +237,25 @@ impl Outflow {
     /// value that it has.
     fn send_value_ahead(&self, slice: &Slice, pipe: &mut Pipe, now: Instant) {
         if self.new_wants.has_any(now)
-            && let Some(record) = self.far.value_set_by(slice).filter(|record| record.len() < MAX_MESSAGE - 16)
+            && let Some(record) = self.far.value_set_by(slice).and_then(|record| self.crossing(record))
             && self.may_miss(slice.run().topic.as_str(), now)
         {
             pipe.send(Lane::Topics, encode(&Message::Retained { is_news: false }, &record));
         }
+    }
+
+    /// The record of a retained value as the other end can read it. `None` if it is too large, or JSON cannot hold it.
+    pub(crate) fn crossing(&self, mut encoded: Bytes) -> Option<Bytes> {
+        let mut expiry = &encoded[..];
+        let record = Record::decode_trusted(&mut expiry).ok()?;
+        if !self.is_current_release && arrays::any_in(record.entry) {
+            let mut converted = BytesMut::new();
+            Record { entry: &arrays::entries_as_json(record.entry, MAX_MESSAGE).ok()?, ..record }
+                .encode(&mut converted);
+            converted.extend_from_slice(expiry);
+            encoded = converted.freeze();
+        }
+        (encoded.len() < MAX_MESSAGE - 16).then_some(encoded)
     }
 
     pub(crate) const fn backlog_bytes(&self) -> usize {
@@ -362,6 +379,9 @@ impl Outflow {
             return Err(DropReason::Expired);
         } else if slice.bytes() > MAX_MESSAGE - 1_024 {
             return Err(DropReason::PayloadTooLarge);
+        } else if !self.is_current_release && slice.has_arrays() {
+            // It was taken from the queue for an earlier session.
+            return Err(DropReason::NoJsonForm);
         }
         let Some(source) = Source::of((origin.peer, origin.instance), self.seed) else {
             self.context.counters.circling.inc_by(slice.messages() as u64);

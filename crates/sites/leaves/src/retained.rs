@@ -16,7 +16,7 @@ use sinew_pubsub::{FarSide, PubSub};
 use sinew_topic::{Pattern, Topic};
 use sinew_uplink::message::{Message, Violation, encode};
 use sinew_uplink::origin::{Source, came_by};
-use sinew_uplink::{Filters, Lane, MAX_MESSAGE, Pipe};
+use sinew_uplink::{Filters, Lane, Pipe};
 use sinew_wire::entry::{Entries, FIXED_LEN};
 use sinew_wire::retained::Record;
 use sinew_wire::stable_hash;
@@ -180,7 +180,7 @@ impl RetainedSync {
             if let Some((records, buckets)) = &mut self.comparing {
                 match records.next().filter(|_| *buckets != 0) {
                     Some(record) if is_compared(&decoded(&record), *buckets, terms) => {
-                        send(&record, true, terms, pipe, &mut self.too_large)
+                        send(&record, true, (outflow, terms), pipe, &mut self.too_large)
                     }
                     Some(_) => {}
                     None => {
@@ -198,7 +198,7 @@ impl RetainedSync {
             let is_news = outflow.may_miss(topic.as_str(), due);
             self.pubsub
                 .retained_on(&topic.into())
-                .for_each(|record| send(&record, is_news, terms, pipe, &mut self.too_large));
+                .for_each(|record| send(&record, is_news, (outflow, terms), pipe, &mut self.too_large));
         }
         Some(now)
     }
@@ -207,7 +207,8 @@ impl RetainedSync {
     pub(crate) fn take_problem(&mut self) -> Option<String> {
         let topic = self.too_large.take()?;
         Some(format!(
-            "the retained value of {topic} is too large to cross, so the other realm has an older one or none"
+            "the retained value of {topic} is too large to cross, or has arrays that JSON cannot hold, so the other \
+             realm has an older one or none"
         ))
     }
 
@@ -292,11 +293,19 @@ impl RetainedSync {
     }
 }
 
-fn send(record: &Bytes, is_news: bool, terms: &Terms, pipe: &mut Pipe, too_large: &mut Option<String>) {
+fn send(
+    record: &Bytes,
+    is_news: bool,
+    (outflow, terms): (&Outflow, &Terms),
+    pipe: &mut Pipe,
+    too_large: &mut Option<String>,
+) {
     let Record { topic, publisher, instance, .. } = decoded(record);
-    if record.len() >= MAX_MESSAGE - 16 {
-        *too_large = Some(topic.to_owned());
-    } else if is_news || !came_by(terms.key, (publisher, instance)) {
-        pipe.send(Lane::Topics, encode(&Message::Retained { is_news }, record));
+    match outflow.crossing(record.clone()) {
+        None => *too_large = Some(topic.to_owned()),
+        Some(record) if is_news || !came_by(terms.key, (publisher, instance)) => {
+            pipe.send(Lane::Topics, encode(&Message::Retained { is_news }, &record));
+        }
+        Some(_) => {}
     }
 }

@@ -94,6 +94,14 @@ impl CopyStep {
         }
     }
 
+    /// Like [`Self::runs`], to change them.
+    pub const fn runs_mut(&mut self) -> Option<&mut Vec<CopiedRun>> {
+        match self {
+            Self::Store { runs, .. } | Self::Receive(CopyPage { runs, .. }) => Some(runs),
+            _ => None,
+        }
+    }
+
     pub(crate) const fn needs_histories(&self) -> bool {
         !matches!(self, Self::Store { .. } | Self::Confirm { .. } | Self::Prune { .. })
     }

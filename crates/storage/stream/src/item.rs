@@ -199,6 +199,16 @@ impl Item {
         }
     }
 
+    /// Like [`Self::operation`], to change it.
+    pub fn operation_mut(&mut self) -> Option<&mut Operation> {
+        match self {
+            Self::Write { operation, .. } | Self::Charged { operation, .. } => Some(operation),
+            Self::Unnumbered(_, operation) | Self::Marked(_, _, operation) => Some(operation),
+            Self::Owned(owned) => Some(&mut owned.operation),
+            _ => None,
+        }
+    }
+
     /// The item as [`Self::Owned`], if it sets a schedule and has no owner yet.
     #[must_use]
     pub fn with_owner(self, find: impl FnOnce() -> Option<ScheduleOwner>) -> Self {

@@ -50,6 +50,7 @@ impl State {
 
         let is_queue = stream.config.kind == StreamKind::Queue;
         let (rows, has_more) = timetable.rows_after(after, max.max(1) as usize, PAGE_BYTES / 2, self.tables());
+        let mut payload_bytes = 0;
         for row in rows {
             let Some(slot) = timetable.slot(&row.name, self.tables()) else { continue };
             let mut info = ScheduleInfo::new(row.name, row.schedule.clone(), slot.due, is_queue);
@@ -57,8 +58,15 @@ impl State {
             info.owner_known = true;
             review(&mut info, &row.schedule, row.owner.as_ref());
 
+            // Arrays have grown to JSON.
+            payload_bytes += info.payload.as_ref().map_or(0, Vec::len);
+            let is_full = payload_bytes > PAGE_BYTES;
+
             page.schedules.push(info);
-            page.next = has_more.then_some(slot.number);
+            page.next = (has_more || is_full).then_some(slot.number);
+            if is_full {
+                break;
+            }
         }
         Ok(page)
     }

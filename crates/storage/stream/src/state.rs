@@ -136,6 +136,12 @@ impl State {
         self.common.has_codes
     }
 
+    /// Whether the log stores arrays as they are. Release 0.2.0 can open a log of an earlier format, and knows none.
+    pub const fn has_arrays(&self) -> bool {
+        // Both came with format 10.
+        self.common.has_order
+    }
+
     /// Its tables.
     pub fn tables(&self) -> &dyn Tables {
         &*self.common.tables

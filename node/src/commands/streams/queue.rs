@@ -3,13 +3,14 @@
 use anyhow::{Context, Result};
 use futures::{StreamExt, TryStreamExt, future, stream};
 use serde_json::json;
-use sinew_client::Client;
 use sinew_client::streams::{DEAD_LETTERS, DeadLetters, Rejection, StreamConfig, StreamError, StreamKind};
+use sinew_client::{Client, Reconnect};
 use sinew_wire::stream::DEAD_PREFIX;
 
-use super::session::with_client;
+use super::session::work_with;
 use super::{jobs, manage, receipts, schedules, work};
 use crate::cli::{Common, Letters, Push, QueueCommand};
+use crate::commands::connect::{connect, connect_copier};
 use crate::commands::table::Listing;
 use crate::commands::{lines, payload};
 use crate::exit::{Code, failure};
@@ -17,7 +18,11 @@ use crate::output::Output;
 use crate::trace;
 
 pub(crate) async fn run(command: QueueCommand, common: Common, output: Output) -> Result<Code> {
-    with_client(&common, "sinew queue", async |client| match command {
+    let client = match command {
+        QueueCommand::Requeue { .. } => connect_copier(&common, "sinew queue").await?,
+        _ => connect(&common, "sinew queue", Reconnect::default()).await?,
+    };
+    work_with(client, &common, async |client| match command {
         QueueCommand::Push(flags) => push(client, &flags, output).await,
         QueueCommand::Work(flags) => work::run(client, &flags, output).await,
         QueueCommand::Requeue { letters, republish } => requeue(client, &letters, republish, output).await,

@@ -19,7 +19,15 @@ pub(crate) async fn with_client(
     name: &str,
     work: impl AsyncFnOnce(&Client) -> anyhow::Result<()>,
 ) -> anyhow::Result<Code> {
-    let client = connect(common, name, Reconnect::default()).await?;
+    work_with(connect(common, name, Reconnect::default()).await?, common, work).await
+}
+
+/// Like [`with_client`], for a connection that the command has made itself.
+pub(crate) async fn work_with(
+    client: Client,
+    common: &Common,
+    work: impl AsyncFnOnce(&Client) -> anyhow::Result<()>,
+) -> anyhow::Result<Code> {
     tokio::spawn(report_events(client.events(), Output::new(common)));
     let working = close_on_error(std::slice::from_ref(&client), work(&client));
     let result = tokio::select! {

@@ -6,7 +6,7 @@ use super::config::StreamConfig;
 use super::error::Rejection;
 use super::rules::Put;
 use crate::cause::BadSchedule;
-use crate::{Headers, codec};
+use crate::{Headers, arrays, codec};
 
 /// The header of a job that names its schedule.
 pub const SCHEDULE_HEADER: &str = "Sinew-Schedule";
@@ -79,6 +79,16 @@ impl Schedule {
         }
     }
 
+    /// Replaces the arrays of its payload with JSON lists.
+    pub fn convert_arrays(&mut self) -> Result<(), arrays::ArrayError> {
+        if arrays::is_marked(&self.headers) {
+            let limit = MAX_SCHEDULE_BYTES.saturating_sub(self.headers.len());
+            let (headers, json) = arrays::value_as_json(&self.headers, &self.payload, limit)?;
+            (self.headers, self.payload) = (headers.into(), json);
+        }
+        Ok(())
+    }
+
     /// Fails if it is too large, or its headers are malformed.
     pub fn check(&self) -> Result<(), Rejection> {
         let content = self.headers.len() + self.payload.len();
@@ -132,7 +142,8 @@ pub struct ScheduleInfo {
     /// When it is due next, in milliseconds since 1970. For a [paused](Self::is_paused) schedule that is the end of the
     /// year 9999.
     pub next_ms: u64,
-    /// The payload of its jobs. `None` in a stream, and for a client that may not read the queue.
+    /// The payload of its jobs. It has lists in place of arrays. `None` in a stream, for a client that may not read the
+    /// queue, and if JSON cannot hold it.
     pub payload: Option<Vec<u8>>,
     /// The login that has set it. `None` if it was set without a login or before format 8 of the log, and also unless
     /// [`Self::owner_known`] is true.
@@ -153,13 +164,15 @@ pub struct ScheduleInfo {
 
 impl ScheduleInfo {
     /// Describes a schedule.
-    pub fn new(name: String, schedule: Schedule, next_ms: u64, is_of_queue: bool) -> Self {
+    pub fn new(name: String, mut schedule: Schedule, next_ms: u64, is_of_queue: bool) -> Self {
+        // A listing has no marks.
+        let has_payload = is_of_queue && schedule.convert_arrays().is_ok();
         let (every_ms, cron, time_zone) = match schedule.timing {
             Timing::Every(ms) => (Some(ms), None, None),
             Timing::At(_) => (None, None, None),
             Timing::Cron { pattern, zone } => (None, Some(pattern), Some(zone)),
         };
-        let payload = is_of_queue.then_some(schedule.payload);
+        let payload = has_payload.then_some(schedule.payload);
         Self {
             name,
             topic: schedule.target,

@@ -1,5 +1,6 @@
 //! The encodings: golden layouts, round trips and malformed input.
 
+mod arrays;
 mod call;
 mod causes;
 mod control;

@@ -1,5 +1,6 @@
 //! The SDK against a node that follows a script, over real links.
 
+mod arrays;
 mod calls;
 mod connect;
 mod ending;

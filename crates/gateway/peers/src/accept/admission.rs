@@ -22,7 +22,7 @@ pub(crate) fn admit(hello: &Hello, session: u64, config: &GatewayConfig) -> Resu
         version: PROTOCOL_VERSION,
         session,
         node: config.node,
-        features: hello.features.common(Features::OURS.with(Features::WATCHER)),
+        features: hello.features.common(Features::OURS.with(Features::WATCHER).with(Features::ARRAYS)),
         publish_window: config.publish_window,
         max_open_acks: config.max_open_acks as u64,
         max_message_bytes: config.message.payload as u64,
@@ -58,7 +58,11 @@ mod tests {
     fn a_client_of_the_realm_is_welcome_and_told_the_limits() {
         let Ok(Admitted::Client(welcome)) = admit(&hello(), 3, &config()) else { panic!("is not admitted") };
         assert_eq!((welcome.session, welcome.max_open_acks, welcome.max_message_bytes), (3, 8_192, 1 << 20));
-        assert_eq!(welcome.features, Features::OURS.with(Features::WATCHER), "only what both have");
+        assert_eq!(
+            welcome.features,
+            Features::OURS.with(Features::WATCHER).with(Features::ARRAYS),
+            "only what both have"
+        );
     }
 
     #[test]

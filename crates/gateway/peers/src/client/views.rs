@@ -32,6 +32,7 @@ pub(crate) struct Views {
     running: HashMap<u32, Running>,
     /// Whether the client knows [`ViewEvent::Version`].
     reads_versions: bool,
+    reads_arrays: bool,
 }
 
 #[derive(Debug)]
@@ -49,7 +50,11 @@ enum View {
 
 impl Views {
     pub(crate) fn new(features: Features) -> Self {
-        Self { running: HashMap::new(), reads_versions: features.contains(Features::RELEASE_0_1_7) }
+        Self {
+            running: HashMap::new(),
+            reads_versions: features.contains(Features::RELEASE_0_1_7),
+            reads_arrays: features.contains(Features::ARRAYS),
+        }
     }
 
     /// Starts a view, or sends the client the refusal.
@@ -68,7 +73,7 @@ impl Views {
         } else if self.running.len() >= MAX_VIEWS {
             Err(Refusal::Limit { limit: Limit::Watches, allowed: MAX_VIEWS as u64 })
         } else {
-            View::open(context, permit, &source)
+            View::open(context, permit, &source, self.reads_arrays)
         };
 
         match opened {
@@ -110,14 +115,15 @@ impl Views {
 }
 
 impl View {
-    fn open(context: &Context, permit: &Permit, source: &ViewSource) -> Result<Self, Refusal> {
+    fn open(context: &Context, permit: &Permit, source: &ViewSource, reads_arrays: bool) -> Result<Self, Refusal> {
         match source {
             ViewSource::Presence { prefix, by_name } => {
                 Ok(Self::Presence(Box::new(context.discovery.presence(permit, prefix, *by_name)?)))
             }
             ViewSource::Retained(pattern) => {
                 let pattern = Pattern::parse(pattern).map_err(|error| Refusal::InvalidName(error.to_string()))?;
-                Ok(Self::Retained(Box::new(context.pubsub.retained_view(permit, &pattern, clock::now())?)))
+                let view = context.pubsub.retained_view(permit, &pattern, clock::now())?;
+                Ok(Self::Retained(Box::new(view.reading_arrays(reads_arrays))))
             }
         }
     }

@@ -1,5 +1,6 @@
 //! Stores the value that a client of this node publishes, and copies it to the other nodes.
 
+use std::borrow::Cow;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
@@ -97,8 +98,15 @@ impl Hub {
         if message == Message::Unstamped {
             // With its publisher's instance and priority, a copy stays ahead of the message.
             let instance = value.record().instance;
-            if let Some(copy) = wrap(COPY_BEFORE_MESSAGE, value.encoded(), instance, priority, &self.shared, now) {
-                subscribed.clone().for_each(|to| to.remote.push(copy.clone()));
+            let copy_of =
+                |value: &Value| wrap(COPY_BEFORE_MESSAGE, value.encoded(), instance, priority, &self.shared, now);
+            let common = copy_of(value);
+            for to in subscribed.clone() {
+                let copy = match to.remote.readable(value) {
+                    Cow::Borrowed(_) => common.clone(),
+                    Cow::Owned(converted) => copy_of(&converted),
+                };
+                copy.into_iter().for_each(|copy| to.remote.push(copy));
             }
         }
 

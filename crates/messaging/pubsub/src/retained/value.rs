@@ -10,7 +10,7 @@ use sinew_core::session::STALE;
 use sinew_topic::Topic;
 use sinew_wire::entry::{self, Entries, Entry, Summary};
 use sinew_wire::retained::{self, Record, Stamp};
-use sinew_wire::{MAX_SMALL_HEADERS, encode_header};
+use sinew_wire::{MAX_SMALL_HEADERS, arrays, encode_header};
 
 use crate::run::{Origin, Run, Slice};
 
@@ -153,6 +153,16 @@ impl Value {
 
     pub(crate) fn is_expired(&self, now: Instant) -> bool {
         self.expires().is_some_and(|at| at <= now)
+    }
+
+    pub(crate) fn has_arrays(&self) -> bool {
+        arrays::any_in(self.entry())
+    }
+
+    /// This value for a reader of JSON. `None` unless JSON can hold it in `limit` bytes.
+    pub(crate) fn to_json(&self, limit: usize) -> Option<Self> {
+        let entry = arrays::entries_as_json(self.entry(), limit).ok()?;
+        Some(Self::encode(&Record { entry: &entry, ..self.record() }, self.expires(), self.stamped))
     }
 
     /// This value with the header [`STALE`], if its headers leave room for that in every client.

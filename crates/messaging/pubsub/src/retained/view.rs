@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
+use hashbrown::HashSet;
 use sinew_access::{Permit, Verb};
 use sinew_core::Progress;
 use sinew_topic::Pattern;
@@ -44,6 +45,9 @@ pub struct RetainedView {
     /// Set while the node has caught up. That many changes are older, and the view is not complete without them.
     owed: Option<usize>,
     is_complete: bool,
+    reads_arrays: bool,
+    /// The topics whose values the client lacks, because JSON cannot hold them. The retained values bound their number.
+    unreadable: HashSet<String>,
 }
 
 impl PubSub {
@@ -81,6 +85,8 @@ impl PubSub {
             node,
             owed: None,
             is_complete: false,
+            reads_arrays: false,
+            unreadable: HashSet::new(),
         })
     }
 
@@ -91,6 +97,14 @@ impl PubSub {
 }
 
 impl RetainedView {
+    /// Whether the client gets arrays as they are. By default it gets JSON, and the view is incomplete while JSON cannot
+    /// hold one of its values.
+    #[must_use]
+    pub const fn reading_arrays(mut self, on: bool) -> Self {
+        self.reads_arrays = on;
+        self
+    }
+
     /// Waits until [`Self::take`] may have something new. Cancel safe.
     pub async fn changed(&mut self) {
         if self.is_listing() || self.sending.is_some() || self.follower.backlog() != Some(0) {
@@ -134,6 +148,7 @@ impl RetainedView {
         self.is_complete = node == Progress::Complete && (self.is_complete || self.has_caught_up());
         let progress = match node {
             _ if self.is_listing() => Progress::Listing,
+            _ if !self.unreadable.is_empty() => Progress::Incomplete,
             Progress::Complete if !self.is_complete => Progress::Waiting,
             node => node,
         };
@@ -178,7 +193,8 @@ impl RetainedView {
 
         let time = persistent.as_ref().filter(|_| local.is_none()).map_or(0, |value| value.stamp().time);
         let topic = topic.to_owned();
-        let Some(value) = local.or(persistent).filter(|value| is_live(value, now)) else {
+        let live = local.or(persistent).filter(|value| is_live(value, now));
+        let Some(value) = self.readable(&topic, live) else {
             return events.push(ViewEvent::Deleted { topic, time });
         };
 
@@ -194,6 +210,20 @@ impl RetainedView {
         }));
         self.sending = Some((value, 0));
         self.send_part(events);
+    }
+
+    fn readable(&mut self, topic: &str, value: Option<Value>) -> Option<Value> {
+        self.unreadable.remove(topic);
+        let value = value?;
+        if self.reads_arrays || !value.has_arrays() {
+            return Some(value);
+        }
+
+        let json = value.to_json(self.pubsub.0.shared.json_payload());
+        if json.is_none() {
+            self.unreadable.insert(topic.to_owned());
+        }
+        json
     }
 
     fn send_part(&mut self, events: &mut Vec<ViewEvent>) {

@@ -91,6 +91,22 @@ impl Subscription {
         sent
     }
 
+    /// As [`Self::write_adapted`], for a client that reads no arrays.
+    #[cold]
+    pub(super) fn write_as_json(&self, state: &mut State, slice: Slice, now: Instant, batch: &mut WriteBatch) -> u64 {
+        let mut sent = 0;
+        for part in slice.json_parts() {
+            match self.shared.as_json(part) {
+                Ok(part) => sent += self.write_adapted(state, &part, now, batch),
+                Err(part) => {
+                    self.drop_queued(&mut state.missed, part, DropReason::NoJsonForm);
+                    self.write_missed(state, batch);
+                }
+            }
+        }
+        sent
+    }
+
     pub(crate) fn is_closed(&self) -> bool {
         self.state.lock().backlog.closed
     }

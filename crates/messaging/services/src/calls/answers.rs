@@ -4,10 +4,13 @@ use std::collections::VecDeque;
 
 use bytes::{Buf, Bytes, BytesMut};
 use sinew_core::Reservation;
+use sinew_wire::arrays::Payload;
 use sinew_wire::call::{DataFlags, GatheredItem, Reply, Status};
 use sinew_wire::{Mark, PeerId};
 
+use crate::calls::conversion::MAX_BYTES;
 use crate::calls::id::CallId;
+use crate::calls::replies::{not_acceptable, unconverted_text};
 
 #[derive(Debug)]
 pub(crate) struct Gather {
@@ -19,6 +22,8 @@ pub(crate) struct Gather {
     /// The call ends after this many results. 0 waits for all.
     enough: usize,
     results: usize,
+    /// Unless this is set, the caller gets arrays as JSON.
+    reads_arrays: bool,
     /// Encoded answers that wait for the caller's credit, each with the mark of its result.
     items: VecDeque<(Bytes, Option<Mark>)>,
     /// Charges the buffered answers to the memory budget.
@@ -39,13 +44,14 @@ pub(crate) struct Child {
 }
 
 impl Gather {
-    pub(crate) const fn new(enough: usize, memory: Reservation) -> Self {
+    pub(crate) const fn new(enough: usize, reads_arrays: bool, memory: Reservation) -> Self {
         Self {
             children: Vec::new(),
             unanswered: 0,
             is_growing: true,
             enough,
             results: 0,
+            reads_arrays,
             items: VecDeque::new(),
             memory,
         }
@@ -97,6 +103,19 @@ impl Gather {
         if !is_result {
             parts.clear();
         }
+
+        let converted;
+        let mut mark = Mark::of(reply.headers);
+        let mut reply = *reply;
+        if mark == Some(Mark::Arrays) && !self.reads_arrays {
+            parts.extend_from_slice(reply.body);
+            converted = as_json(&std::mem::take(&mut parts));
+            (mark, reply) = match &converted {
+                Ok((form, json)) => (*form, Reply { body: json, ..reply }),
+                Err(text) => (None, not_acceptable(text)),
+            };
+        }
+
         let bytes =
             GatheredItem::HEAD_LEN + children.instance.map_or(0, |_| size_of::<u64>()) + parts.len() + reply.body.len();
         self.memory.resize(held);
@@ -110,6 +129,12 @@ impl Gather {
             item.extend_from_slice(&parts);
             item.extend_from_slice(reply.body);
         }
-        self.items.push_back((item.freeze(), Mark::of(reply.headers)));
+        self.items.push_back((item.freeze(), mark));
     }
+}
+
+/// The mark and the JSON of a result with arrays, or the text of its failure.
+fn as_json(result: &[u8]) -> Result<(Option<Mark>, Vec<u8>), String> {
+    let converted = Payload::parse(result).and_then(|payload| Ok((payload.form(), payload.to_json(MAX_BYTES)?)));
+    converted.map_err(|error| unconverted_text("caller", error))
 }

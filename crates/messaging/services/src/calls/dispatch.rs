@@ -4,13 +4,15 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use sinew_connection::{Body, CallQueueError};
-use sinew_wire::call::{CallFrame, Notice, Reply, Request, Status, encode_cancel};
+use sinew_wire::call::{CallFrame, Notice, Reply, Request, Status, encode_cancel, refused_body};
+use sinew_wire::{Headers, Refusal, arrays};
 
 use crate::calls::call::{Call, Cause, Dispatch, Stage};
+use crate::calls::conversion::Unconverted;
 use crate::calls::id::Attempt;
 use crate::calls::link::CallLink;
 use crate::calls::provider::LocalProvider;
-use crate::calls::replies::{BUSY_MS, CONGESTED};
+use crate::calls::replies::{BUSY_MS, CONGESTED, refused, unconverted_text};
 use crate::calls::router::Router;
 
 /// The call queue copies bodies up to this size, so sharing them would gain nothing.
@@ -40,10 +42,12 @@ impl Router {
         // The cleanup after a link looks for its calls only if it counts some, so it counts this one under the lock.
         let dispatch = self.table.with(attempt, |call| call.on_dispatch(stage, now).inspect(|_| link.begun()));
         let Some(Some(dispatch)) = dispatch else { return false };
-        let Err(error) = write(link, dispatch) else {
+        let Err(error) = self.write(link, dispatch) else {
             self.after_dispatch(attempt, link, now);
             return true;
         };
+
+        link.conversions.close((attempt.number(), true));
 
         // If another task has ended the call, that task has passed the slot on.
         if self.table.with(attempt, Call::on_unwritten).is_none() {
@@ -51,18 +55,31 @@ impl Router {
         }
         link.done();
         match error {
-            CallQueueError::Full => self.overloaded(attempt, BUSY_MS, CONGESTED, now),
-            CallQueueError::Closed => self.not_sent(attempt, "the link to the provider is gone", now),
+            Unwritten::Queue(CallQueueError::Full) => self.overloaded(attempt, BUSY_MS, CONGESTED, now),
+            Unwritten::Queue(CallQueueError::Closed) => self.not_sent(attempt, "the link to the provider is gone", now),
+            Unwritten::Argument(error) => {
+                let refusal = Refusal::Unavailable(unconverted_text("provider", error));
+                self.end_call(attempt, &refused(&refused_body(&refusal)), now);
+            }
         }
         false
     }
 
     /// Sends the frames that have waited for the request, and cancels the request if the call ended meanwhile.
-    fn after_dispatch(self: &Arc<Self>, attempt: Attempt, link: &CallLink, now: Instant) {
+    fn after_dispatch(self: &Arc<Self>, attempt: Attempt, link: &Arc<CallLink>, now: Instant) {
         let number = attempt.number();
+        let on_written = |call: &mut Call| {
+            let (credit, early_data) = call.on_written();
+            if let Some(bytes) = early_data.as_ref().and_then(|early| early.bytes_with_arrays()) {
+                self.expect_arrays_for_provider(call, bytes);
+            }
+            (credit, early_data)
+        };
+
         loop {
             // The task that ended the call could not send a cancel, because the request was not queued yet.
-            let Some((credit, early_data)) = self.table.with(attempt, Call::on_written) else {
+            let Some((credit, early_data)) = self.table.with(attempt, on_written) else {
+                link.conversions.close((number, true));
                 link.queue.discard((number, true));
                 return link.queue.push_always(|out| encode_cancel(number, out));
             };
@@ -71,11 +88,15 @@ impl Router {
             }
             let Some(early_data) = early_data else { break };
             for (flags, body) in early_data.into_frames() {
-                if link.send_data(number, flags, body.into()).is_err() {
+                if self.pass_data(link, number, (flags, &body), now).is_err() {
                     return self.lost(attempt, CONGESTED, now);
                 }
             }
         }
+        if link.conversions.is_any() {
+            self.flush_converted(link, (number, true), now);
+        }
+
         // If the link closed meanwhile, its cleanup may have missed this call.
         if link.is_closed() {
             self.lost(attempt, "the link to the provider is gone", now);
@@ -92,17 +113,32 @@ impl Router {
         let reply = Reply::failure(0, Status::Unknown, text);
         self.end_attempt(attempt, None, Cause::Lost, &reply, now);
     }
+
+    fn write(&self, link: &CallLink, Dispatch { head, frame, login, tell_started }: Dispatch) -> Result<(), Unwritten> {
+        if let Some((node, call)) = tell_started {
+            node.queue.push_always(|out| Notice::Started { call }.encode(out));
+        }
+
+        let Ok(CallFrame::Request(Request { name, headers, body, .. })) = CallFrame::decode(&frame) else {
+            return Err(Unwritten::Queue(CallQueueError::Closed));
+        };
+        let request = Request { name, key: &login, headers, body, ..head };
+
+        let sent = if arrays::is_marked(headers.as_bytes()) && !link.reads_arrays() {
+            let (flags, headers, json) = self.request_as_json(link, &request).map_err(Unwritten::Argument)?;
+            let headers = Headers::decode(&headers).unwrap_or_default();
+            link.queue.send_request(&Request { flags, headers, ..request }, json.into())
+        } else if body.len() <= SMALL {
+            link.queue.send_request(&request, Body::Lent(body))
+        } else {
+            link.queue.send_request(&request, Body::Shared(frame.slice_ref(body)))
+        };
+        sent.map_err(Unwritten::Queue)
+    }
 }
 
-fn write(link: &CallLink, Dispatch { head, frame, login, tell_started }: Dispatch) -> Result<(), CallQueueError> {
-    if let Some((node, call)) = tell_started {
-        node.queue.push_always(|out| Notice::Started { call }.encode(out));
-    }
-
-    let Ok(CallFrame::Request(request)) = CallFrame::decode(&frame) else { return Err(CallQueueError::Closed) };
-    let body = match request.body.len() <= SMALL {
-        true => Body::Lent(request.body),
-        false => Body::Shared(frame.slice_ref(request.body)),
-    };
-    link.queue.send_request(&Request { name: request.name, key: &login, headers: request.headers, ..head }, body)
+/// Why a request was not sent.
+enum Unwritten {
+    Queue(CallQueueError),
+    Argument(Unconverted),
 }

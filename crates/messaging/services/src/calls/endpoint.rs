@@ -51,6 +51,16 @@ impl CallEndpoint {
         }
     }
 
+    /// For a bridge: whether the other realm gets arrays as they are. By default it gets JSON.
+    pub fn set_reads_arrays(&self, on: bool) {
+        self.link.set_reads_arrays(on);
+    }
+
+    /// See [`CallEndpoint::set_reads_arrays`].
+    pub fn reads_arrays(&self) -> bool {
+        self.link.reads_arrays()
+    }
+
     /// The number of calls that the peer has yet to answer. Takes no lock.
     pub fn open(&self) -> usize {
         self.link.in_flight()

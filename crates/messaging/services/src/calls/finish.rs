@@ -3,10 +3,9 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use sinew_connection::CallQueueError;
 use sinew_observe::RoutingEvent;
 use sinew_wire::call::{Flags, Reply, Status, encode_cancel, not_sent};
-use sinew_wire::{PeerId, live};
+use sinew_wire::{PeerId, arrays, live};
 
 use crate::calls::call::{AttemptState, Caching, Call, Cause, Ending, NextAttempt, ReplyTo, Retry, Stage};
 use crate::calls::id::{Attempt, CallId};
@@ -19,13 +18,13 @@ use crate::calls::service_time::TimeSample;
 use crate::calls::stream::ask_for_argument;
 use crate::calls::table::Stepped;
 
-/// Replies up to this size are sent even if the call queue and its backlog are full.
-const SMALL: usize = 1 << 10;
-
 impl Router {
     /// Handles a reply frame.
     pub(crate) fn reply(self: &Arc<Self>, link: &Arc<CallLink>, reply: &Reply<'_>, now: Instant) {
         let attempt = Attempt::of_number(reply.call);
+        if arrays::is_marked(reply.headers.as_bytes()) {
+            self.table.with(attempt, |call| self.expect_arrays_for_caller(call, link));
+        }
         self.end_attempt(attempt, Some(link), Cause::Replied, reply, now);
     }
 
@@ -141,7 +140,7 @@ impl Router {
             _ if cause == Cause::Cancelled => {}
             ReplyTo::Peer { ref link, number } => {
                 if link.forget(number, attempt.id.call) {
-                    deliver(link, number, &link.naming(reply, attempt.answerer.as_deref()));
+                    self.reply_to_caller(&call, &link.naming(reply, attempt.answerer.as_deref()), now);
                 }
             }
             ReplyTo::Gather { parent, index } => self.gathered(parent, index, reply, now),
@@ -170,6 +169,10 @@ impl Router {
             // A task that is still writing the request sends the cancel itself.
             if !attempt.is_writing && !cause.provider_knows() {
                 link.queue.push_always(|out| encode_cancel(attempt.id.number(), out));
+            }
+            // Only after the cancel, because further parts of an argument pass unconverted from now on.
+            if !attempt.is_writing {
+                link.conversions.close((attempt.id.number(), true));
             }
             link.done();
         }
@@ -236,9 +239,14 @@ impl Router {
 
     /// Handles a cancel frame.
     pub(crate) fn cancel(self: &Arc<Self>, link: &CallLink, number: u64, now: Instant) {
-        let Some(id) = link.incoming.lock().calls.remove(&number) else { return };
-        link.queue.discard((number, false));
-        self.cancel_call(id, now);
+        let id = link.incoming.lock().calls.remove(&number);
+        if let Some(id) = id {
+            link.queue.discard((number, false));
+            self.cancel_call(id, now);
+        }
+
+        // A converted answer may outlast its call.
+        link.conversions.close((number, false));
     }
 
     /// Ends a call without sending a reply.
@@ -312,35 +320,4 @@ fn is_too_large_to_cache(call: &Call) -> bool {
         }
         Caching::Never | Caching::Waits(_) => false,
     }
-}
-
-/// Sends a reply to the caller. If the link has no room for it, sends a short failure instead.
-fn deliver(link: &Arc<CallLink>, number: u64, reply: &Reply<'_>) {
-    let reply = Reply { call: number, ..*reply };
-    if link.queue.send_reply(&reply) != Err(CallQueueError::Full) {
-        return;
-    }
-    let was_cut = link.queue.discard((number, false));
-    if !was_cut && reply.body.len() <= SMALL {
-        return link.queue.push_always(|out| reply.encode(out));
-    }
-    let (status, code) = if needs_no_body(reply.status) { (reply.status, reply.code) } else { (Status::Unknown, 0) };
-    let lost = Reply {
-        code,
-        ..Reply::failure(number, status, "the reply was dropped because the link to the caller is congested")
-    };
-    link.queue.push_always(|out| lost.encode(out));
-}
-
-/// Whether the status is meaningful without the reply's body.
-const fn needs_no_body(status: Status) -> bool {
-    matches!(
-        status,
-        Status::NoProvider
-            | Status::NoPeers
-            | Status::NotSent
-            | Status::Overloaded
-            | Status::TimedOut
-            | Status::Panicked
-    )
 }

@@ -89,6 +89,7 @@ impl Calls {
         let mut link = router.plain_link(owner.peer, PeerKind::Client { session: owner.session }, permit, queue);
         link.is_bridge = is_bridge;
         link.features = features;
+        link.set_reads_arrays(features.contains(Features::ARRAYS));
 
         let link = Arc::new(link);
         router.sessions.write().insert(owner.session, Arc::clone(&link));
@@ -118,6 +119,7 @@ impl Calls {
         let router = self.router();
         let mut link = router.plain_link(peer, PeerKind::Node, Permit::unrestricted(), queue);
         link.features = features;
+        link.set_reads_arrays(features.contains(Features::RELEASE_0_3_0));
 
         let link = Arc::new(link);
         router.attach(&link, clock::now());

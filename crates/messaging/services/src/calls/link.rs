@@ -10,8 +10,12 @@ use sinew_connection::{Body, CallQueue, CallQueueError};
 use sinew_wire::call::{Answerer, Answering, Data, DataFlags, Notice, Reply, Status};
 use sinew_wire::{Features, PeerId};
 
+use crate::calls::conversion::Conversions;
 use crate::calls::id::CallId;
 use crate::calls::tally::Tally;
+
+/// Replies up to this size are sent even if the call queue and its backlog are full.
+const SMALL: usize = 1 << 10;
 
 /// Lives as long as the connection to a client. That of another node outlives the links to it.
 #[derive(Debug)]
@@ -38,6 +42,9 @@ pub(crate) struct CallLink {
     silent: AtomicBool,
     /// The peer is a provider that has reported held slots, so it can return calls.
     returns_calls: AtomicBool,
+    /// Unless this is set, the peer gets arrays as JSON.
+    reads_arrays: AtomicBool,
+    pub(crate) conversions: Conversions,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -75,6 +82,8 @@ impl CallLink {
             closed: false.into(),
             silent: false.into(),
             returns_calls: false.into(),
+            reads_arrays: false.into(),
+            conversions: Conversions::default(),
         }
     }
 
@@ -117,6 +126,25 @@ impl CallLink {
         self.queue.send_data(&data, body, flags.contains(DataFlags::CALLER))
     }
 
+    /// Sends a reply to the peer. If the link has no room for it, sends a short failure instead.
+    pub(crate) fn deliver(&self, number: u64, reply: &Reply<'_>) {
+        let reply = Reply { call: number, ..*reply };
+        if self.queue.send_reply(&reply) != Err(CallQueueError::Full) {
+            return;
+        }
+        let was_cut = self.queue.discard((number, false));
+        if !was_cut && reply.body.len() <= SMALL {
+            return self.queue.push_always(|out| reply.encode(out));
+        }
+        let (status, code) =
+            if needs_no_body(reply.status) { (reply.status, reply.code) } else { (Status::Unknown, 0) };
+        let lost = Reply {
+            code,
+            ..Reply::failure(number, status, "the reply was dropped because the link to the caller is congested")
+        };
+        self.queue.push_always(|out| lost.encode(out));
+    }
+
     /// Sends a want, an offer or a decline. If the link is congested, the notice is dropped, and a later want makes up
     /// for it.
     pub(crate) fn advise(&self, notice: &Notice<'_>) {
@@ -142,7 +170,7 @@ impl CallLink {
 
     /// Whether calls are open in either direction.
     pub(crate) fn is_busy(&self) -> bool {
-        self.in_flight() > 0 || !self.incoming.lock().calls.is_empty()
+        self.in_flight() > 0 || self.conversions.is_any() || !self.incoming.lock().calls.is_empty()
     }
 
     pub(crate) fn in_flight(&self) -> usize {
@@ -179,7 +207,28 @@ impl CallLink {
         self.returns_calls.load(Ordering::Relaxed)
     }
 
+    pub(crate) fn set_reads_arrays(&self, on: bool) {
+        self.reads_arrays.store(on, Ordering::Relaxed);
+    }
+
+    pub(crate) fn reads_arrays(&self) -> bool {
+        self.reads_arrays.load(Ordering::Relaxed)
+    }
+
     pub(crate) fn is_closed(&self) -> bool {
         self.closed.load(Ordering::SeqCst)
     }
+}
+
+/// Whether the status is meaningful without the reply's body.
+const fn needs_no_body(status: Status) -> bool {
+    matches!(
+        status,
+        Status::NoProvider
+            | Status::NoPeers
+            | Status::NotSent
+            | Status::Overloaded
+            | Status::TimedOut
+            | Status::Panicked
+    )
 }

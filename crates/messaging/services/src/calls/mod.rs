@@ -18,7 +18,7 @@
 //! ```
 //!
 //! These files, and `timers`, `hedge`, `gather`, `coalesce`, `no_provider`, `instance`, `inquiry`, `serve`,
-//! `silence`, `moving`, `offer`, `drain`, `pace`, `notices` and `access`, add methods to one `Router`. The other files
+//! `silence`, `moving`, `offer`, `drain`, `pace`, `notices`, `as_json` and `access`, add methods to one `Router`. The other files
 //! define the state that it holds.
 //!
 //! **A call owns its state.** Only the events of `call::Call` change it. The router locks the call's stripe of the
@@ -38,17 +38,19 @@
 //!
 //! Locks are held briefly and never across an await. Nested locks are taken in this order: a procedure's calls without
 //! a provider, a link's incoming calls, a stripe of the call table, and then either a call queue or a procedure's
-//! list of waiting calls.
+//! list of waiting calls. A link's conversions come between the stripe and the call queue.
 
 mod accept;
 mod access;
 mod alarm;
 mod answered_by;
 mod answers;
+mod as_json;
 mod cache;
 mod call;
 mod coalesce;
 mod config;
+mod conversion;
 mod directory;
 mod dispatch;
 mod drain;

@@ -30,6 +30,17 @@ pub(crate) fn is_not_sent(reply: &Reply<'_>, code: u16) -> bool {
     reply.status == Status::NotSent && reply.code == code
 }
 
+/// The reply to a call that was executed, and whose answer has no form that its caller reads. The SDKs report an answer
+/// that is too large as an application error too, because callers of every release read that as "executed".
+pub(crate) fn not_acceptable(text: &str) -> Reply<'_> {
+    Reply { code: 406, ..Reply::failure(0, Status::Application, text) }
+}
+
+/// Why arrays have not reached the `reader` of a call.
+pub(crate) fn unconverted_text(reader: &str, error: impl std::fmt::Display) -> String {
+    format!("the {reader} reads arrays only as JSON, but {error}")
+}
+
 /// A time as the frames carry it.
 pub(crate) fn millis(time: Duration) -> u32 {
     u32::try_from(time.as_millis()).unwrap_or(u32::MAX)

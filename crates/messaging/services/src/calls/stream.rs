@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use sinew_connection::CallQueueError;
 use sinew_wire::call::{Data, DataFlags, INITIAL_WINDOW, refused_body};
-use sinew_wire::{Limit, Refusal};
+use sinew_wire::{Limit, Mark, Refusal};
 
 use crate::calls::call::{Answered, Call, Cause, Forward, ReplyTo, Stage, Step, Violation};
 use crate::calls::id::{Attempt, CallId};
@@ -40,12 +40,18 @@ impl Router {
         now: Instant,
     ) -> Result<(), Refusal> {
         let stepped = self.table.step(id, |call| match from.is_none_or(|link| call.came_from(link)) {
-            true => call.on_caller_data(data, &self.budget),
+            true => {
+                let step = call.on_caller_data(data, &self.budget);
+                if data.flags.mark() == Some(Mark::Arrays) && matches!(step, Step::Keep(Ok(Forward::To(..)))) {
+                    self.expect_arrays_for_provider(call, data.body.len());
+                }
+                step
+            }
             false => Step::Ignore,
         });
         match stepped {
             Stepped::Kept(Ok(Forward::To(to, number))) => {
-                if to.send_data(number, data.flags, data.body.into()) == Err(CallQueueError::Full) {
+                if self.pass_data(&to, number, (data.flags, data.body), now) == Err(CallQueueError::Full) {
                     self.lost(Attempt::of_number(number), CONGESTED, now);
                 }
             }
@@ -68,7 +74,12 @@ impl Router {
         now: Instant,
     ) -> Result<(), Refusal> {
         let attempt = Attempt::of_number(data.call);
-        let answered = self.table.with(attempt, |call| call.on_provider_data(link, data, now));
+        let answered = self.table.with(attempt, |call| {
+            if data.flags.mark() == Some(Mark::Arrays) {
+                self.expect_arrays_for_caller(call, link);
+            }
+            call.on_provider_data(link, data, now)
+        });
         let Some(Some(Answered { forward, first, accepted, hedge, has_silent })) = answered else {
             return if self.resume_silent(link, attempt, now) {
                 self.data_from_provider(link, data, now)
@@ -78,6 +89,10 @@ impl Router {
         };
         if let Some((procedure, pick, took)) = first {
             procedure.streaming(&pick, took, now);
+        }
+        if accepted.is_some() && link.conversions.is_any() {
+            link.conversions.set_awaits_acceptance((data.call, true), false);
+            self.flush_converted(link, (data.call, true), now);
         }
         if let Some((Stage::AtProvider(instance), took)) = accepted {
             self.free_slot(&instance, TimeSample::Answered(took), now);
@@ -91,7 +106,7 @@ impl Router {
         }
         match forward.map_err(|violation| self.end_violated(attempt, violation, now))? {
             Forward::To(to, number) => {
-                if to.send_data(number, data.flags, data.body.into()) == Err(CallQueueError::Full) {
+                if self.pass_data(&to, number, (data.flags, data.body), now) == Err(CallQueueError::Full) {
                     self.lost(attempt, "the link to the caller is congested", now);
                 }
             }
@@ -113,12 +128,16 @@ impl Router {
         bytes: u32,
         now: Instant,
     ) -> Result<(), Refusal> {
-        let Some(id) = link.call(number) else { return Ok(()) };
-        let most = self.config.max_window;
-        let granted = self.table.update(id, |call| call.came_from(link).then(|| call.on_caller_credit(bytes, most)));
+        let (id, key, most) = (link.call(number), (number, false), self.config.max_window);
+        let grant = |call: &mut Call| {
+            (call.came_from(link) && !link.conversions.has(key)).then(|| call.on_caller_credit(bytes, most))
+        };
+
+        let granted = id.and_then(|id| self.table.update(id, grant));
         match granted.transpose().map_err(|violation| self.refusal(violation))? {
             Some((Forward::To(to, number), bytes)) => to.queue.send_credit((number, true), bytes),
-            _ => self.send_gathered(id, now),
+            None if link.conversions.add_credit(key, bytes, most) => self.flush_converted(link, key, now),
+            _ => id.into_iter().for_each(|id| self.send_gathered(id, now)),
         }
         Ok(())
     }
@@ -131,10 +150,32 @@ impl Router {
         bytes: u32,
         now: Instant,
     ) -> Result<(), Refusal> {
-        let attempt = Attempt::of_number(number);
+        let key = (number, true);
+        let mut is_passed_on = false;
+        let amount = |_: &mut Call| {
+            is_passed_on = !link.conversions.has(key);
+            is_passed_on.then_some(bytes)
+        };
+        self.grant_to_caller(link, Attempt::of_number(number), amount, now)?;
+
+        if !is_passed_on && link.conversions.add_credit(key, bytes, self.config.max_window.max(INITIAL_WINDOW)) {
+            self.flush_converted(link, key, now);
+        }
+        Ok(())
+    }
+
+    /// Gives the caller credit in the name of the provider at `link`. `amount` runs with the call locked.
+    pub(crate) fn grant_to_caller(
+        self: &Arc<Self>,
+        link: &CallLink,
+        attempt: Attempt,
+        amount: impl FnOnce(&mut Call) -> Option<u32>,
+        now: Instant,
+    ) -> Result<(), Refusal> {
         let most = self.config.max_window.max(INITIAL_WINDOW);
         // The credit of a hedge goes to the caller of its parent.
         let for_parent = self.table.with(attempt, |call| {
+            let Some(bytes) = amount(call) else { return Ok(None) };
             let granted = call.on_provider_credit(link, bytes, most)?;
             if let ReplyTo::Hedge { parent } = call.spec().reply_to {
                 return Ok(Some((parent, granted)));

@@ -162,7 +162,12 @@ impl Session {
 
     /// Continues on a new connection, to an end with these `features` that has `received` this many parts.
     pub(crate) fn attach(&mut self, channel: Channel, features: u64, received: u64) -> Result<(), Violation> {
-        self.outflow.is_current_release = features & sinew_uplink::message::RELEASE_0_3_0 != 0;
+        let is_current_release = features & sinew_uplink::message::RELEASE_0_3_0 != 0;
+        self.outflow.is_current_release = is_current_release;
+        self.outflow.far.queue().set_reads_arrays(is_current_release);
+        self.calls.set_reads_arrays(is_current_release);
+        self.store = self.store.reading_arrays(is_current_release);
+
         let now = Instant::now();
         self.pipe.resume(received)?;
         self.pipe.ping();

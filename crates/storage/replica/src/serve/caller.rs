@@ -11,14 +11,15 @@ use futures::future::BoxFuture;
 use sinew_access::{Operation as Row, Permit};
 use sinew_connection::clock;
 use sinew_stream::Item;
-use sinew_wire::PeerId;
 use sinew_wire::stream::{ConsumerRef, Fetch, Operation, Pull, Rejection, Request, Response};
+use sinew_wire::{MAX_STORED_PAYLOAD, PeerId};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
+use super::arrays::{self, Reader, Room};
 use super::authorize::Gate;
 use super::context::{CLEANUP_TIME, Context, REQUEST_OVERHEAD};
-use super::errand::{Answer, Errand, accepted};
+use super::errand::{Answer, Errand, Reply, accepted};
 use super::lookups;
 use super::own_consumers::restricted;
 use super::quotas;
@@ -32,6 +33,8 @@ pub struct Caller {
     pub(super) peer: PeerId,
     pub(super) permit: Permit,
     pub(super) is_jetstream: bool,
+    /// Unless this is set, the client gets arrays as JSON.
+    pub(super) reads_arrays: bool,
 }
 
 /// A limit that the request itself cannot express.
@@ -82,9 +85,25 @@ impl Caller {
             let mut answer = self.answer(&request, bound).await?;
             match filter_answer(&self.permit, &request, &mut answer)? {
                 Some(further) => request = Cow::Owned(further),
-                None => return Ok((accepted(answer.response)?, answer.entries)),
+                None => return self.readable(answer, || Reader::of(&request)),
             }
         }
+    }
+
+    fn readable(&self, mut answer: Answer, reader: impl FnOnce() -> Reader) -> Result<(Response, Bytes), Rejection> {
+        if !self.reads_arrays && arrays::has_arrays(&answer) {
+            let reader = reader();
+            // The counts of a scan are those of the whole page.
+            let may_end_early = matches!((&reader, &answer.response), (Reader::Stream, Response::Page(_)));
+            let fail = |errand| self.context.router.send(errand, Bytes::new(), Reply::unheard());
+            arrays::page_as_json(
+                &mut answer,
+                (&reader, self.peer),
+                Room { bytes: MAX_STORED_PAYLOAD, may_end_early },
+                fail,
+            );
+        }
+        Ok((accepted(answer.response)?, answer.entries))
     }
 
     async fn answer(&self, request: &Request, bound: Bound) -> Result<Answer, Rejection> {
@@ -176,7 +195,7 @@ impl Caller {
     /// A page whose runs show their marks. It checks no permission, so only the node may read its result.
     pub(super) async fn fetch_marked(&self, fetch: &Fetch) -> Result<(Response, Bytes), Rejection> {
         let answer = self.send(Errand::FetchMarked(fetch.clone()), Bytes::new()).await;
-        Ok((accepted(answer.response)?, answer.entries))
+        self.readable(answer, || Reader::Stream)
     }
 
     /// Boxed, so that an append does not pay for its size, and other crates do not compile it again.

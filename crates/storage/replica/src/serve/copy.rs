@@ -5,9 +5,11 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use sinew_stream::{CopyStep, Item};
 use sinew_wire::MAX_STORED_PAYLOAD;
+use sinew_wire::arrays::any_in;
 use sinew_wire::entry::{self, EntryLimits, Summary};
 use sinew_wire::stream::{Append, Appended, CopiedRun, DEAD_PREFIX, HISTORY_PUBLISHER, Rejection, Response};
 
+use super::arrays::isolate_copied;
 use super::caller::Caller;
 use super::errand::{Errand, accepted};
 use super::republish::Republisher;
@@ -17,8 +19,13 @@ impl Caller {
     ///
     /// It checks the runs and the permission for their topics. The step's target is the caller's to choose, so it must
     /// not come from a leaf. After [`Response::Interrupted`] the step may be repeated.
-    pub async fn copy(&self, step: CopyStep, entries: Bytes) -> Result<Response, Rejection> {
-        let runs = self.checked(step.runs(), entries.clone())?;
+    pub async fn copy(&self, mut step: CopyStep, entries: Bytes) -> Result<Response, Rejection> {
+        let mut runs = self.checked(step.runs(), entries.clone())?;
+        if let Some(described) = step.runs_mut().filter(|_| any_in(&entries)) {
+            isolate_copied(described, &entries);
+            runs = self.checked(described, entries.clone())?;
+        }
+
         let errand = Errand::Propose(Item::Copy(self.peer, Box::new(step)));
         let response = accepted(self.context.router.ask(errand, entries).await.response)?;
         if response == Response::Interrupted && self.peer != HISTORY_PUBLISHER {

@@ -182,6 +182,11 @@ pub(super) struct Reply {
 }
 
 impl Reply {
+    /// For an errand whose answer nobody needs.
+    pub(super) fn unheard() -> Self {
+        Self::new(0, &mpsc::channel(1).0)
+    }
+
     /// The channel must have room for all open errands of its owner.
     pub(super) fn new(id: u64, to: &mpsc::Sender<(u64, Answer)>) -> Self {
         Self { id, to: Some(to.clone()) }

@@ -5,12 +5,15 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures::future::join_all;
+use parking_lot::Mutex;
 use serde::Serialize;
 use sinew_pubsub::PubSub;
 use sinew_stream::{Item, Outcome};
 use sinew_wire::stream::{self, ConsumerRef, Operation, Rejection, Request, Response};
+use sinew_wire::{Features, MAX_STORED_PAYLOAD, PeerId};
 
 use super::ahead::shown_by;
+use super::arrays::{self, Reader, Room};
 use super::capture::{Capture, Settle};
 use super::catalog::Catalog;
 use super::errand::{Answer, Errand, Reply, answer_queue};
@@ -20,6 +23,7 @@ use super::open_changes::Seen;
 use super::pull::{Asker, Pulls};
 use super::{removal, schedules};
 use crate::channel::Channel;
+use crate::host::HashMap;
 
 /// Open errands of one node to another. Further ones are declined, and their clients repeat them.
 pub(super) const MAX_CHANNEL_ERRANDS: usize = 65_536;
@@ -142,6 +146,12 @@ impl Executor {
             return reply.send(rejection);
         }
 
+        let json = match arrays::item_as_json(&mut item, entries, || self.local.state.read().has_arrays()) {
+            Ok(json) => json,
+            Err(rejection) => return reply.send(arrays::refusal(rejection)),
+        };
+        let entries = json.as_deref().unwrap_or(entries);
+
         if let Err(rejection) = schedules::admit(&self.local, &mut item) {
             tracing::debug!(%rejection, "refused a schedule");
             return reply.send(rejection);
@@ -218,9 +228,19 @@ impl Executor {
         });
     }
 
+    fn answer_as_json(self: &Arc<Self>, answer: &mut Answer, reader: &Reader, node: PeerId) {
+        if arrays::has_arrays(answer) {
+            let room = Room { bytes: MAX_STORED_PAYLOAD, may_end_early: false };
+            let fail = |errand| self.execute(errand, &[], Asker::ThisNode, Reply::unheard());
+            arrays::page_as_json(answer, (reader, node), room, fail);
+        }
+    }
+
     /// Executes the errands of another node until the channel closes.
-    pub(super) async fn serve(self: Arc<Self>, Channel { peer, tx, mut rx, rest, .. }: Channel) {
+    pub(super) async fn serve(self: Arc<Self>, Channel { peer, tx, mut rx, rest, features }: Channel) {
         let (answers, mut answered) = answer_queue(MAX_CHANNEL_ERRANDS);
+        // The open errands of a node that reads no arrays.
+        let json_readers = (!features.contains(Features::RELEASE_0_3_0)).then(|| Mutex::new(HashMap::default()));
         let receive = async {
             while let Some(message) = rx.recv().await {
                 if message == REST {
@@ -235,6 +255,9 @@ impl Executor {
 
                 match decoded {
                     Ok((id, errand, entries)) => {
+                        if let Some(readers) = &json_readers {
+                            readers.lock().insert(id, Reader::of_errand(&errand));
+                        }
                         self.execute(errand, entries, Asker::OtherNode, Reply::new(id, &answers))
                     }
                     Err(error) => {
@@ -244,7 +267,13 @@ impl Executor {
             }
         };
         let send = async {
-            while let Some((id, answer)) = answered.recv().await {
+            while let Some((id, mut answer)) = answered.recv().await {
+                if let Some(readers) = &json_readers {
+                    let reader =
+                        if answer.is_interim { readers.lock().get(&id).cloned() } else { readers.lock().remove(&id) };
+                    self.answer_as_json(&mut answer, &reader.unwrap_or(Reader::Lookup), peer);
+                }
+
                 let id = if answer.is_interim { id | INTERIM } else { id };
                 if tx.send(channel_message(id, &answer.response, &answer.entries)).await.is_err() {
                     return;

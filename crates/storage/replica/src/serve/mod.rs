@@ -12,6 +12,7 @@ mod advisories;
 mod ages;
 mod ahead;
 mod archive;
+mod arrays;
 mod authorize;
 mod backup;
 mod caller;

@@ -13,6 +13,7 @@ use sinew_wire::{Cause, Features, PeerId};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
+use super::arrays::{item_as_json, refusal};
 use super::catalog::Catalog;
 use super::errand::{Answer, Errand, Reply};
 use super::execute::{Executor, INTERIM, MAX_CHANNEL_ERRANDS, REST, allows_rest, channel_message};
@@ -222,7 +223,8 @@ impl Forwarder {
         let send = async {
             for id in 0.. {
                 let was_idle = first.is_none() && self.errands.is_empty();
-                let (errand, entries, reply) = if first.is_some() { first.take() } else { self.errands.recv().await }?;
+                let (mut errand, mut entries, reply) =
+                    if first.is_some() { first.take() } else { self.errands.recv().await }?;
 
                 // While the leader is busy anyway, the clients that are ready to run go first. Their errands share a packet.
                 if was_idle && !prompt.lock().is_empty() {
@@ -240,6 +242,17 @@ impl Forwarder {
                 {
                     reply.send(rejection);
                     continue;
+                }
+                if let Errand::Propose(item) = &mut errand
+                    && !features.contains(Features::RELEASE_0_3_0)
+                {
+                    match item_as_json(item, &entries, || false) {
+                        Ok(json) => entries = json.unwrap_or(entries),
+                        Err(rejection) => {
+                            reply.send(refusal(rejection));
+                            continue;
+                        }
+                    }
                 }
                 if open.lock().len() >= MAX_CHANNEL_ERRANDS {
                     defer(&self.local, reply);

@@ -12,11 +12,12 @@ use sinew_core::{Budget, Reservation};
 use sinew_pubsub::{Fence, Publisher, Run};
 use sinew_stream::{ClientId, Item};
 use sinew_wire::entry::{self, EntryLimits, Summary};
-use sinew_wire::stream::{self, ConsumerRef, MAX_REQUEST_HEAD, Operation, Rejection, Request, Response, Verdict};
-use sinew_wire::{DecodeError, Features, MAX_PAYLOAD, Refusal};
+use sinew_wire::stream::{self, ConsumerRef, MAX_REQUEST_HEAD, Operation, Rejection, Request, Response};
+use sinew_wire::{DecodeError, Features, MAX_PAYLOAD, MAX_STORED_PAYLOAD, Refusal};
 use tokio::sync::mpsc;
 
 use self::waiting::{Turn, WaitingWrites};
+use super::arrays::{self, Reader, Room};
 use super::authorize::Gate;
 use super::backup::OpenBackup;
 use super::caller::Caller;
@@ -46,9 +47,6 @@ const WRITE_OVERHEAD: usize = 512;
 
 /// The pages of one reader that are on their way from another node.
 const MAX_PAGES_AHEAD: u8 = 16;
-
-/// The pause before a message that was too large for a worker is delivered again.
-const LARGE_RETRY_MS: u64 = 1_000;
 
 /// How long each step of a requeue may take.
 const REQUEUE_TIME: Duration = Duration::from_secs(10);
@@ -125,6 +123,7 @@ impl StreamSession {
             has_written: false,
             backup: OpenBackup::default(),
             max_payload: room.max(MAX_PAYLOAD),
+            reads_arrays: features.contains(Features::ARRAYS),
         };
         tokio::spawn(context.stopped.clone().run_until_cancelled_owned(task.run(received)));
         Self {
@@ -284,6 +283,7 @@ struct Task {
     backup: OpenBackup,
     /// The largest message that the client takes, and for which this node can have memory.
     max_payload: usize,
+    reads_arrays: bool,
 }
 
 impl Task {
@@ -400,7 +400,13 @@ impl Task {
 
     fn caller(&self) -> Caller {
         let context = Arc::clone(&self.context);
-        Caller { context, peer: self.client.peer, permit: self.permit.clone(), is_jetstream: false }
+        Caller {
+            context,
+            peer: self.client.peer,
+            permit: self.permit.clone(),
+            is_jetstream: false,
+            reads_arrays: self.reads_arrays,
+        }
     }
 
     fn answer(&mut self, errand: u64, mut answer: Answer) {
@@ -408,8 +414,12 @@ impl Task {
         Gate::new(&self.permit).note_response(&answer.response, |gate| gate.request(&open.request));
         let allowed =
             still_allowed(&self.permit, &open).and_then(|()| filter_answer(&self.permit, &open.request, &mut answer));
+        let mut is_cut = false;
         let answer = match allowed {
-            Ok(None) => self.without_large(&open.request, answer),
+            Ok(None) => {
+                is_cut = self.convert_arrays(&open.request, &mut answer);
+                self.without_large(&open.request, answer)
+            }
             Ok(Some(further)) => {
                 open.request = further;
                 return self.request(open);
@@ -428,7 +438,8 @@ impl Task {
             && !page.at_end
             && open.further_pages > 0
         {
-            if self.outbox.has_backlog() && !answer.is_interim {
+            // The pages that are on their way would not continue one that was cut.
+            if is_cut || (self.outbox.has_backlog() && !answer.is_interim) {
                 return self.outbox.send(open.id, &Response::Done, Bytes::new());
             }
 
@@ -533,19 +544,27 @@ impl Task {
                 "message {seq} is above the {} bytes that this client and its node's limits.queue_memory allow",
                 self.max_payload
             );
-            match request {
-                Request::Fetch(_) => {}
-                Request::Pull(pull) => {
-                    let consumer = pull.consumer.clone();
-                    let verdict = Verdict::Retry(Some(LARGE_RETRY_MS));
-                    let failure = Operation::Fail { consumer, worker: pull.worker, seq, verdict, error };
-                    let errand = Errand::Propose(Item::Unnumbered(self.client.peer, failure));
-                    self.context.router.send(errand, Bytes::new(), Reply::new(0, &self.answers));
-                }
-                _ => return Rejection::Invalid(error).into(),
+            match reader_of(request).miss(self.client.peer, seq, error) {
+                Ok(failure) => failure.into_iter().for_each(|errand| self.send_unheard(errand)),
+                Err(rejection) => return rejection.into(),
             }
         }
         answer
+    }
+
+    /// Gives JSON to a client that reads no arrays. Returns whether the page now ends earlier.
+    fn convert_arrays(&self, request: &Request, answer: &mut Answer) -> bool {
+        if self.reads_arrays || !arrays::has_arrays(answer) {
+            return false;
+        }
+
+        let bytes = self.max_payload.min(MAX_STORED_PAYLOAD);
+        let room = Room { bytes, may_end_early: matches!(request, Request::Fetch(_)) };
+        arrays::page_as_json(answer, (&reader_of(request), self.client.peer), room, |errand| self.send_unheard(errand))
+    }
+
+    fn send_unheard(&self, errand: Errand) {
+        self.context.router.send(errand, Bytes::new(), Reply::unheard());
     }
 
     fn recheck(&mut self) {
@@ -606,6 +625,11 @@ impl Task {
         };
         tokio::join!(endings, messages);
     }
+}
+
+/// The SDKs look for no gap in the page of a scan.
+fn reader_of(request: &Request) -> Reader {
+    if matches!(request, Request::Scan(_)) { Reader::Lookup } else { Reader::of(request) }
 }
 
 /// Answers with the number of letters that it has removed.

@@ -136,7 +136,7 @@ impl Streams {
 
     /// Serves a client that makes single requests. Its messages are stored under the id `peer`.
     pub fn caller(&self, peer: PeerId, permit: Permit) -> Caller {
-        Caller { context: Arc::clone(&self.context), peer, permit, is_jetstream: false }
+        Caller { context: Arc::clone(&self.context), peer, permit, is_jetstream: false, reads_arrays: false }
     }
 
     /// The realm's streams, as far as this node knows them.

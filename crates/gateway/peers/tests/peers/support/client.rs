@@ -113,6 +113,7 @@ impl Client {
             first_seq,
             any_headers: false,
             topics: None,
+            arrays: sinew_pubsub::ArrayMessages::default(),
             any_id: false,
             received: now,
             expires: None,

@@ -111,6 +111,7 @@ impl Outbox {
 
     /// As [`Self::add`] with [`Reason::Own`]. On an idle link, a small value stays ahead of its publisher's next message.
     pub(super) fn add_own(&mut self, topic: &Topic, value: &Value, now: Instant) -> bool {
+        let value = self.flight.remote.readable(value);
         let record = value.record();
         if self.due.is_empty() && self.flight.may_send_promptly(value.encoded().len()) {
             self.flight.send_promptly(&Note::Value(Cause::Own, record), record.instance, now);
@@ -181,6 +182,7 @@ impl Outbox {
 
             // A version that has replaced this one has a reason of its own, if this node has to send it.
             if let Some(value) = read(topic).filter(|value| reason.stamp().is_none_or(|stamp| stamp == value.stamp())) {
+                let value = self.flight.remote.readable(&value);
                 if !batch.is_empty() && batch.len() + value.encoded().len() > self.flight.batch_bytes() {
                     break;
                 }

@@ -214,6 +214,7 @@ impl Client {
             first_seq,
             any_headers: !options.keys.is_empty() || !options.headers.is_empty(),
             topics: None,
+            arrays: sinew_pubsub::ArrayMessages::default(),
             any_id: !options.ids.is_empty(),
             received: now,
             expires: options.ttl.map(|ttl| now + ttl),

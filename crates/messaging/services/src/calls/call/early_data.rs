@@ -2,6 +2,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 use sinew_core::Reservation;
+use sinew_wire::Mark;
 use sinew_wire::call::{DataFlags, INITIAL_WINDOW};
 
 /// Maximum buffered frames: enough to fill the initial window with one-byte items.
@@ -15,12 +16,13 @@ const HEAD: usize = 5;
 pub(crate) struct EarlyData {
     frames: BytesMut,
     count: usize,
+    has_arrays: bool,
     memory: Reservation,
 }
 
 impl EarlyData {
     pub(crate) fn new(memory: Reservation) -> Self {
-        Self { frames: BytesMut::new(), count: 0, memory }
+        Self { frames: BytesMut::new(), count: 0, has_arrays: false, memory }
     }
 
     /// Buffers a frame. Returns `false` if there is no room.
@@ -30,10 +32,16 @@ impl EarlyData {
             return false;
         }
         self.count += 1;
+        self.has_arrays |= flags.mark() == Some(Mark::Arrays);
         self.frames.put_u8(flags.into());
         self.frames.put_u32_le(body.len() as u32);
         self.frames.put_slice(body);
         true
+    }
+
+    /// The bytes of all bodies, if an item has arrays.
+    pub(crate) fn bytes_with_arrays(&self) -> Option<usize> {
+        self.has_arrays.then(|| self.frames.len() - self.count * HEAD)
     }
 
     pub(crate) fn into_frames(self) -> impl Iterator<Item = (DataFlags, Bytes)> {
@@ -71,7 +79,7 @@ mod tests {
                 let mut flags = DataFlags::CALLER;
                 flags = if end_item { flags.with(DataFlags::END_ITEM) } else { flags };
                 flags = if end { flags.with(DataFlags::END) } else { flags };
-                flags = flags.marked(end_item.then_some(sinew_wire::Mark::Text));
+                flags = flags.marked(end_item.then_some(Mark::Text));
                 let body = vec![n as u8; len];
                 prop_assert!(early_data.push(flags, &body));
                 expected.push((flags, Bytes::from(body)));

@@ -34,6 +34,8 @@ pub(crate) enum Cause {
     HedgeWon,
     /// The access list no longer allows the call.
     Denied,
+    /// Arrays cannot reach the caller or the provider as JSON.
+    Unconverted,
 }
 
 impl Cause {
@@ -42,7 +44,7 @@ impl Cause {
         match self {
             Self::Unreachable | Self::Lost => Outcome::NetworkFailure,
             Self::TimedOut => Outcome::Timeout,
-            Self::Cancelled | Self::TimedOutWaiting | Self::Denied => Outcome::NotCounted,
+            Self::Cancelled | Self::TimedOutWaiting | Self::Denied | Self::Unconverted => Outcome::NotCounted,
             // The slow provider has not answered, so the time so far is a lower bound on its latency.
             Self::HedgeWon => Outcome::Success { latency: took, load: 1, health: ProviderHealth::Good },
             Self::Replied => match reply.status {
@@ -303,7 +305,8 @@ impl Call {
 
     /// The call has left the table, and its last attempt has ended with `reply`.
     pub(crate) fn on_end<'a>(&mut self, cause: Cause, reply: &Reply<'a>, now: Instant) -> Ending<'a> {
-        let is_running = self.stage().is_dispatched() && !cause.provider_knows();
+        let lacks_argument = cause == Cause::Unconverted && reply.status == Status::Refused;
+        let is_running = self.stage().is_dispatched() && !cause.provider_knows() && !lacks_argument;
         if is_running || self.route().is_some_and(|route| route.hedge.is_some()) {
             self.learn(Execution::Maybe);
         }

@@ -66,6 +66,11 @@ impl Call {
         Ok((self.to_provider().unwrap_or(Forward::Nowhere), granted))
     }
 
+    /// The bytes of data frames that the provider may still send.
+    pub(crate) const fn window(&self) -> u32 {
+        self.window
+    }
+
     /// The way to the provider, once the request is written.
     fn to_provider(&self) -> Option<Forward> {
         let link = self.stage().link().filter(|_| !self.current.is_writing)?;

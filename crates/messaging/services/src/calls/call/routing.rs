@@ -297,7 +297,8 @@ impl Call {
         };
         self.on_wait(Stage::Parent);
         self.learn(Execution::Maybe);
-        self.gather = Some(Box::new(Gather::new(enough, memory)));
+        let reads_arrays = self.peer().is_some_and(|(caller, _)| caller.reads_arrays());
+        self.gather = Some(Box::new(Gather::new(enough, reads_arrays, memory)));
         self.last_moment_for_listings()
     }
 

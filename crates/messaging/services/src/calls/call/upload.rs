@@ -124,6 +124,11 @@ impl Upload {
         self.withheld > 0
     }
 
+    /// The bytes of data frames that the provider still allows.
+    pub(crate) const fn credit(&self) -> u32 {
+        self.credit
+    }
+
     pub(crate) const fn is_open(&self) -> bool {
         self.is_open
     }

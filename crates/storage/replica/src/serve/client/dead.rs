@@ -42,7 +42,9 @@ impl StoreClient {
         // Fails for a client that may see no dead letter at all.
         let info = self.find(DEAD_LETTERS).await?;
         let scope = Scope { stream: info.config.name, stream_id: info.id, topics: info.config.topics, filtered: false };
-        let Some(message) = self.as_node().select(scope.clone(), Which::Numbers(vec![seq])).await? else {
+        let Some(message) =
+            self.as_node().reading_arrays(true).select(scope.clone(), Which::Numbers(vec![seq])).await?
+        else {
             return Ok(None);
         };
         let Some((source, _)) = message.run.label.source.as_deref().cloned() else { return Ok(None) };

@@ -56,6 +56,14 @@ impl StoreClient {
         client
     }
 
+    /// A client that gets arrays as they are, or not. By default it gets JSON. A message that JSON cannot hold is then a
+    /// gap for a reader, a failed attempt for a worker, and an error for any other request.
+    pub fn reading_arrays(&self, on: bool) -> Self {
+        let mut client = self.clone();
+        client.caller.reads_arrays = on;
+        client
+    }
+
     /// A client whose copies are [history](sinew_wire::stream::Label::is_history).
     pub fn for_history(&self) -> Self {
         let mut client = self.clone();

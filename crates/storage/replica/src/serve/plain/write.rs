@@ -9,6 +9,7 @@ use sinew_stream::{ClientId, NO_SESSION, PlainRun};
 use sinew_wire::stream::{Rejection, Response, SkipReason, Skipped};
 
 use crate::host;
+use crate::serve::arrays::parts;
 use crate::serve::context::Context;
 use crate::serve::expiry::stamped;
 use crate::serve::fence;
@@ -45,16 +46,35 @@ impl<'a> PlainWriter<'a> {
 
     /// Returns the messages of each publisher in their order, split where their outcomes differ.
     pub(super) async fn write(&mut self, round: Vec<Unstored>) -> Vec<(Unstored, Outcome)> {
+        let (round, response) = self.send(round).await;
+        let needs_json = matches!(response, Response::Rejected(Rejection::Invalid(_)))
+            && round.iter().any(|messages| messages.slice().has_arrays());
+        if !needs_json || round.iter().map(|messages| messages.slice().messages()).sum::<usize>() == 1 {
+            return conclude(round, response);
+        }
+
+        // One message without a form in JSON must not take the others with it.
+        let mut outcomes: Vec<(Unstored, Outcome)> = Vec::new();
+        for part in round.into_iter().flat_map(isolate_arrays) {
+            // Nothing may overtake a message that will be tried again.
+            if outcomes.last().is_some_and(|(_, last)| last.is_full() || matches!(last, Outcome::Recalled)) {
+                outcomes.push((part, Outcome::Recalled));
+                continue;
+            }
+
+            let (part, response) = self.send(vec![part]).await;
+            outcomes.extend(conclude(part, response));
+        }
+        outcomes
+    }
+
+    async fn send(&mut self, round: Vec<Unstored>) -> (Vec<Unstored>, Response) {
         let (runs, blocks): (Vec<_>, Vec<_>) = round.iter().map(|messages| run_of(messages, self.context)).unzip();
         let body = Body::Plain(runs, marks_of(&round));
         let entries = blocks.concat();
         self.rounds.push(Write::new(body, entries.into(), Patience::Endless, round));
 
-        let (round, response) = self.next_response().await;
-        if fence::has_held(&response) {
-            return round.into_iter().map(|messages| (messages, Outcome::Recalled)).collect();
-        }
-        outcomes_of(round, response)
+        self.next_response().await
     }
 
     /// Waits for the open round. If the store stalls meanwhile, publishers are no longer blocked.
@@ -70,6 +90,25 @@ impl<'a> PlainWriter<'a> {
             }
         }
     }
+}
+
+fn conclude(round: Vec<Unstored>, response: Response) -> Vec<(Unstored, Outcome)> {
+    if fence::has_held(&response) {
+        return round.into_iter().map(|messages| (messages, Outcome::Recalled)).collect();
+    }
+    outcomes_of(round, response)
+}
+
+/// Splits a run so that each message with arrays is alone.
+fn isolate_arrays(run: Unstored) -> Vec<Unstored> {
+    let lengths = parts(run.slice().block());
+    let mut rest = Some(run);
+    let split = |(messages, _): (u32, u32)| {
+        let (part, others) = rest.take()?.split(messages as usize);
+        rest = others;
+        Some(part)
+    };
+    lengths.into_iter().filter_map(split).collect()
 }
 
 fn run_of<'a>(messages: &'a Unstored, context: &Context) -> (PlainRun, Cow<'a, [u8]>) {

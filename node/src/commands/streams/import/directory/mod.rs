@@ -27,7 +27,8 @@ use self::plan::Plan;
 use self::source::Source;
 use super::writer::{Copied, progress_bar};
 use crate::cli::{Common, StreamImport};
-use crate::commands::streams::session::{expect_stale_reads, with_client};
+use crate::commands::connect::connect_copier;
+use crate::commands::streams::session::{expect_stale_reads, work_with};
 use crate::exit::{Code, usage};
 use crate::human;
 use crate::output::Output;
@@ -50,7 +51,7 @@ pub(super) async fn run(flags: &StreamImport, common: &Common, output: Output) -
         return Ok(Code::Ok);
     };
 
-    with_client(common, "sinew stream import", async |client| {
+    work_with(connect_copier(common, "sinew stream import").await?, common, async |client| {
         client.replicate(first.name(), Replicas::default()).await?;
         let reply = client.manage_store(serde_json::to_vec(&StoreRequest::Status)?).await?;
         let status: Status = serde_json::from_slice(&reply)?;
