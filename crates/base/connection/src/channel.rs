@@ -17,7 +17,7 @@ use crate::greet::Greeting;
 pub struct Channel {
     /// The authenticated peer.
     pub peer: PeerId,
-    /// What the peer supports, if the dialer has set it. The greeting of a channel does not tell.
+    /// What the peer supports, if it is a member of the realm. The greeting of a channel does not set it.
     pub features: Features,
     /// The sending half.
     pub sender: ChannelSender,

@@ -50,7 +50,7 @@ pub struct Channel {
     /// Messages from it.
     pub rx: mpsc::Receiver<Bytes>,
     pub(crate) rest: Rest,
-    /// What the other node supports, if this one has dialled it.
+    /// What the other node supports.
     pub(crate) features: Features,
 }
 

@@ -56,7 +56,7 @@ pub(crate) async fn accept(context: &Context, greeting: Greeting, hello: Hello) 
         (_, _, None) => Refusal::Unavailable(format!("there is no channel {:?}", hello.name)),
         (_, Some(member), Some(handler)) => {
             if let Ok(channel) = Channel::accept(greeting, member.gone.child_token()).await {
-                handler(channel);
+                handler(Channel { features: member.features(), ..channel });
             }
             return;
         }
