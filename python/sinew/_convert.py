@@ -103,12 +103,13 @@ def _first_fit(kind: Any, choices: list[Convert], value: Any, trial: Trial | Non
 
 
 def _best_fit(kind: Any, choices: list[Convert], value: Any, trial: Trial | None) -> Any:
-    if trial is None:
+    has_parts = isinstance(value, (dict, list))
+    if trial is None and has_parts:
         trial = Trial()
         read = _best_fit(kind, choices, value, trial)
         if not trial.must_repeat():
             return read
-    if chosen := trial.chosen(choices, value):
+    if trial is not None and (chosen := trial.chosen(choices, value)):
         return chosen(value, trial)
 
     fits: list[tuple[Convert, Any]] = []
@@ -126,13 +127,18 @@ def _best_fit(kind: Any, choices: list[Convert], value: Any, trial: Trial | None
                 raise
             continue
 
+        # Nothing fits a scalar better than the scalar itself. Only text may fit as well, as bytes or as a path.
+        if not fits and read is value and not has_parts and type(value) is not str:
+            return read
         fits.append((convert, read))
-        if len(fits) == 1 and trial.is_unchanged(value, read):
+        if len(fits) == 1 and trial is not None and trial.is_unchanged(value, read):
             break
 
     if not fits:
         raise _no_fit(kind, value, problems)
-    return trial.choose(choices, value, fits)
+    if len(fits) == 1 and not has_parts:
+        return fits[0][1]
+    return (trial or Trial()).choose(choices, value, fits)
 
 
 def _no_fit(kind: Any, value: Any, problems: list[ValueError]) -> ValueError:

@@ -21,6 +21,9 @@ _TOKEN = rb'(?s)"[^"\\]*(?:\\.[^"\\]*)*"?|[][{},]|\d[\d.eE+-]*'
 # As signed bytes, an opening bracket becomes 1 and a closing one -1.
 _STEPS = bytes.maketrans(b"[{]}", b"\x01\x01\xff\xff")
 _NO_STRUCTURE = bytes(range(256)).translate(None, b'[{]}"')
+_OPENS = 1
+# In a shallow value, about half of this many steps go down, which stays within the limit.
+_STRIDE = 3 * MAX_DEPTH // 2
 
 # Of a longer path, an error shows this many keys at each end.
 _SHOWN_KEYS = 10
@@ -51,7 +54,7 @@ _PLAIN = encoder()
 
 def dump(value: Any, writer: json.JSONEncoder = _PLAIN) -> bytes:
     payload = writer.encode(value).encode()
-    if _CONVERTED_KEY.search(payload):
+    if b":" in payload and _CONVERTED_KEY.search(payload):
         refuse_repeated_keys(payload)
     return payload
 
@@ -87,7 +90,8 @@ def unreadable(payload: bytes) -> ValueError:
     except ValueError as error:
         return _not_json(payload, error)
     except RecursionError:
-        if sum(_steps(payload)):
+        steps = _steps(payload)
+        if 2 * steps.count(_OPENS) != len(steps):
             return _not_json(payload, "its brackets do not match")
     return _first_excess(payload) or PastLimit("the value is nested too deeply for what is left of the stack")
 
@@ -99,18 +103,29 @@ def check_depth(payload: bytes) -> None:
 
 
 def is_too_deep(payload: bytes) -> bool:
-    if len(payload) <= 2 * MAX_DEPTH:
+    if len(payload) <= 2 * MAX_DEPTH or (payload.find(b"[", 1) < 0 and payload.find(b"{", 1) < 0):
         return False
-    steps = _steps(payload)
-    return len(steps) > 2 * MAX_DEPTH and max(itertools.accumulate(steps)) > MAX_DEPTH
+
+    steps, depth = _steps(payload), 0
+    for start in range(0, len(steps), _STRIDE):
+        part = steps[start : start + _STRIDE]
+        opened = part.count(_OPENS)
+        # Counting is many times faster than following each step.
+        if depth + opened > MAX_DEPTH and depth + max(itertools.accumulate(memoryview(part).cast("b"))) > MAX_DEPTH:
+            return True
+        depth += 2 * opened - len(part)
+    return False
 
 
-def _steps(payload: bytes) -> Sequence[int]:
+def _steps(payload: bytes) -> bytes:
     """How each bracket outside of strings changes the depth. Every large value passes here, so it has no loop."""
     if b"\\" in payload:
         payload = payload.replace(b"\\\\", b"").replace(b'\\"', b"")
-    structure = payload.translate(_STEPS, _NO_STRUCTURE).replace(b'""', b"")
-    return memoryview(b"".join(structure.split(b'"')[::2])).cast("b")
+    structure = payload.translate(_STEPS, _NO_STRUCTURE)
+    steps = structure.translate(None, b'"')
+
+    has_brackets_in_strings = len(steps) + 2 * structure.count(b'""') < len(structure)
+    return b"".join(structure.replace(b'""', b"").split(b'"')[::2]) if has_brackets_in_strings else steps
 
 
 def _first_excess(payload: bytes) -> PastLimit | None:
