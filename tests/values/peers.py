@@ -7,6 +7,8 @@ import urllib.request
 from collections.abc import Iterator
 from typing import Any
 
+import numpy
+
 import sinew
 
 
@@ -17,10 +19,23 @@ def make(described):
         return described
     if "$bytes" in described:
         return bytes.fromhex(described["$bytes"])
+    if "$array" in described:
+        return make_array(described)
     return int(described["$int"]) if "$int" in described else {key: make(item) for key, item in described.items()}
 
 
+def make_array(described):
+    dtype = numpy.dtype(described["$array"]).newbyteorder("<")
+    array = numpy.frombuffer(bytes.fromhex(described["data"]), dtype).reshape(described["shape"])
+    if described.get("layout") == "strided":
+        return numpy.asfortranarray(array.repeat(2, axis=-1))[..., ::2]
+    return array.astype(dtype.newbyteorder(">")) if described.get("layout") == "big-endian" else array
+
+
 def describe(value):
+    if isinstance(value, numpy.ndarray):
+        data = value.astype(value.dtype.newbyteorder("<")).tobytes()
+        return {"$array": value.dtype.name, "shape": list(value.shape), "data": data.hex()}
     if isinstance(value, bytes):
         return {"$bytes": value.hex()}
     if isinstance(value, list):
@@ -95,8 +110,9 @@ class Python:
 class Program:
     """Another process, which serves the procedures that `Python` serves, and `NAME.act` for its two methods."""
 
-    def __init__(self, client, name, sends, receives):
+    def __init__(self, client, name, sends, receives, reads_arrays=False):
         self.client, self.name, self.sends, self.receives = client, name, sends, receives
+        self.reads_arrays = reads_arrays
 
     def send(self, place, name, described):
         return self.act(f"send {place}", name, described)
@@ -105,7 +121,7 @@ class Program:
         return self.act(f"receive {place}", name, described)
 
     def act(self, action, name, described):
-        task = {"do": action, "name": name, "value": described}
+        task = {"do": action, "name": name, "value": described, "arrays": self.reads_arrays}
         return self.client.call(f"{self.name}.act", task, result=list, timeout=60)[0]
 
 
@@ -174,7 +190,8 @@ class Http:
 def transfer(sender, receiver, place, value):
     """Passes the value from the sender to the receiver, and returns what has arrived."""
     if place in ("argument", "upload"):
-        return sender.send(place, f"{receiver.name}.describe" + "-item" * (place == "upload"), value)
+        describer = f"{receiver.name}.describe" + "-arrays" * getattr(receiver, "reads_arrays", False)
+        return sender.send(place, describer + "-item" * (place == "upload"), value)
     if place in ("result", "item", "answer"):
         return receiver.receive(place, f"{sender.name}.make" + "-item" * (place == "item"), value)
 

@@ -18,6 +18,7 @@ from pathlib import Path
 from uuid import UUID
 
 import msgspec
+import numpy
 import pydantic
 import pytest
 from peers import Command, Http, Program, Python, attempt, describe, make, transfer
@@ -25,7 +26,9 @@ from peers import Command, Http, Program, Python, attempt, describe, make, trans
 import sinew
 
 HERE = Path(__file__).parent
-EXAMPLES = tomllib.loads((HERE / "examples.toml").read_text())["examples"]
+TABLES = tomllib.loads((HERE / "examples.toml").read_text())
+EXAMPLES = TABLES["examples"]
+ARRAYS = [example for example in EXAMPLES if "$array" in example["value"]]
 SDKS = ("python", "typescript", "rust")
 TOOLS = ("command", "http")
 
@@ -89,8 +92,13 @@ def peers(tmp_path_factory):
         typed = {
             name: Python(client, f"python{number}", kind, repr) for number, (name, kind) in enumerate(TYPES.items())
         }
+        with_arrays = {
+            "python with arrays": Python(client, "numpy", numpy.ndarray | dict[str, numpy.ndarray]),
+            "typescript with arrays": Program(client, "typescript", (), Python.receives, reads_arrays=True),
+            "rust with arrays": Program(client, "rust", (), rust, reads_arrays=True),
+        }
         assert client.settle(60).missing == 0
-        yield {peer.name: peer for peer in found} | typed
+        yield {peer.name: peer for peer in found} | typed | with_arrays
 
 
 def cases(sender, receiver, examples):
@@ -102,6 +110,12 @@ def cases(sender, receiver, examples):
             yield place, example, json.loads(example["value"])
 
 
+def untyped(example):
+    if example in ARRAYS:
+        return describe(json.loads(example["payload"]))
+    return json.loads(example.get("untyped", example["value"]))
+
+
 def payload_of(example):
     value = make(json.loads(example["value"]))
     return value if isinstance(value, bytes) else example.get("payload", example["value"]).encode()
@@ -110,8 +124,22 @@ def payload_of(example):
 @pytest.mark.parametrize(("sender", "receiver"), list(itertools.product(SDKS, SDKS)))
 def test_the_examples_arrive_equal(peers, sender, receiver):
     for place, example, value in cases(peers[sender], peers[receiver], EXAMPLES):
-        expected = json.loads(example.get("untyped", example["value"]))
-        assert repr(transfer(peers[sender], peers[receiver], place, value)) == repr(expected), place
+        assert repr(transfer(peers[sender], peers[receiver], place, value)) == repr(untyped(example)), place
+
+
+@pytest.mark.parametrize(("sender", "receiver"), list(itertools.product(SDKS, SDKS)))
+def test_a_reader_of_arrays_gets_their_types_and_shapes(peers, sender, receiver):
+    reader = peers[f"{receiver} with arrays"]
+    for place, _, value in cases(peers[sender], reader, ARRAYS + TABLES["beyond_json"]):
+        assert transfer(peers[sender], reader, place, value) == describe(make(value)), place
+
+
+@pytest.mark.parametrize(("tool", "receiver"), list(itertools.product(TOOLS, SDKS)))
+def test_a_reader_of_arrays_takes_lists(peers, tool, receiver):
+    reader = peers[f"{receiver} with arrays"]
+    for place, example, _ in cases(peers[tool], reader, ARRAYS[:1]):
+        arrived = make(transfer(peers[tool], reader, place, payload_of(example)))
+        assert numpy.asarray(arrived).tolist() == untyped(example), place
 
 
 @pytest.mark.parametrize("sender", SDKS)
