@@ -8,7 +8,7 @@ from . import _native
 from .records import StoredMessage
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, repr=False)
 class Attempt(StoredMessage):
     """A job as the handler of a runner gets it. Returning finishes the job, and raising fails this attempt."""
 

@@ -62,7 +62,7 @@ class Job(_streams.Delivery):
 
 
 def _jobs(inner: _feeds.Feed[_streams.Job]) -> Feed[Job]:
-    return Feed(inner, lambda job: Job(**{name: getattr(job, name) for name in job.__dataclass_fields__}))
+    return Feed(inner, lambda job: Job(**job._fields()))
 
 
 class Runner(_Closing[_runner.Runner]):

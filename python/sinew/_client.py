@@ -29,6 +29,7 @@ from ._lazy import Module, exports
 from ._log import log
 from ._node import Node
 from ._open_call import OpenCall
+from ._payloads import Decode
 from ._services import Announcement, Serving
 from ._session import Session
 from ._termination import Termination
@@ -70,7 +71,7 @@ _UNSENT = "%s: an item was taken from the source and not sent; send with open() 
 _DEFAULTS = {"close_timeout": 5.0, "send_timeout": 20.0}
 
 
-def _reader(kind: Any) -> _marks.Decode | None:
+def _reader(kind: Any) -> Decode | None:
     """Decodes results, or is `None` for a `Reply`.
 
     Made before the call, so that a type that cannot be read fails without executing anything.
@@ -82,8 +83,8 @@ def _reader(kind: Any) -> _marks.Decode | None:
 
 
 def _read(
-    decode: _marks.Decode | None,
-    body: bytes,
+    decode: Decode | None,
+    body: Any,
     mark: _marks.Mark,
     headers: _marks.RawHeaders = (),
     answerer: tuple[str, int, str | None] | None = None,
@@ -102,7 +103,7 @@ def _read(
 class Client(Closing):
     """A connection to the mesh, which reconnects by itself. Any task, thread or event loop may use it.
 
-    In payloads, arguments and results, bytes stay bytes, a `str` is UTF-8, and anything else is JSON.
+    In payloads, arguments and results, bytes stay bytes, a `str` is UTF-8, and other values are JSON or arrays.
     """
 
     def __init__(
@@ -251,7 +252,8 @@ class Client(Closing):
         if result is bytes and "idle_timeout" not in options:
             body, marked = _codec.pack(argument, traced(options, MAX_CALL_HEADER_BYTES))
             call = _native.call(self._native, name, body, marked, False, False)
-            return (await self._run(call))[0]  # type: ignore[no-any-return]
+            answer, mark = await self._run(call)
+            return _read(_codec.as_bytes, answer, mark) if mark == "arrays" else answer  # type: ignore[no-any-return]
         return await self._call(name, argument, result, traced(options, MAX_CALL_HEADER_BYTES), asks_subscribers=False)
 
     async def request(

@@ -11,8 +11,9 @@ from typing import TYPE_CHECKING, Annotated, Any, TypeAlias, Union, get_args, ge
 
 from ._kinds import UNIONS, Ambiguous, Kind, T, is_text, members, per_type
 from ._lazy import Module
-from ._marks import JSON_MARKS, Decode, Mark, marked
-from ._native import mark_for
+from ._marks import JSON_MARKS, Mark, marked
+from ._native import Arrays, mark_for
+from ._payloads import Decode, Payload
 
 if TYPE_CHECKING:
     from . import _convert, _json, _reading, _writing
@@ -28,6 +29,8 @@ BYTES: Any = bytes
 Json: TypeAlias = Annotated[T, "json"]
 """`Json[str]` is a string in JSON's quotes, for clients of other protocols. A plain `str` is bare text."""
 
+_DecodeBytes: TypeAlias = Callable[[bytes, Mark], Any]
+
 _BUILT_IN = frozenset({dict, list, tuple, str, int, float, bool, types.NoneType})
 _BINARY = (bytes, bytearray)
 
@@ -40,7 +43,7 @@ NOTHING: bytes = _Nothing()
 """The default of a payload. Unlike `b""`, it is no value, and has no mark."""
 
 
-def encode(value: object) -> tuple[bytes, Mark]:
+def encode(value: object) -> tuple[Payload, Mark]:
     if isinstance(value, bytes):
         return value, mark_for(value)
     if isinstance(value, str):
@@ -50,18 +53,19 @@ def encode(value: object) -> tuple[bytes, Mark]:
     return to_json(value)
 
 
-def pack(value: object, options: Mapping[str, Any]) -> tuple[bytes, Mapping[str, Any]]:
+def pack(value: object, options: Mapping[str, Any]) -> tuple[Payload, Mapping[str, Any]]:
     """The payload, and the options with the header of its mark."""
     payload, mark = encode(value)
     return payload, marked(options, mark)
 
 
-def to_json(value: object) -> tuple[bytes, Mark]:
-    payload, mark = _plain_json(value), None
-    if payload is None:
-        payload, mark = _writing.write(value)
-    _json.check_depth(payload)
-    return payload, mark or ("json" if payload.startswith((b'"', b"n")) else None)
+def to_json(value: object) -> tuple[Payload, Mark]:
+    plain = _plain_json(value)
+    if plain is not None:
+        _json.check_depth(plain)
+
+    payload, mark = _writing.write(value) if plain is None else (plain, None)
+    return payload, mark or ("json" if isinstance(payload, bytes) and payload.startswith((b'"', b"n")) else None)
 
 
 def _plain_json(value: Any) -> bytes | None:
@@ -79,7 +83,7 @@ def _plain_json(value: Any) -> bytes | None:
         return None
 
 
-def encoder(kind: Any) -> Callable[[Any], tuple[bytes, Mark]]:
+def encoder(kind: Any) -> Callable[[Any], tuple[Payload, Mark]]:
     """For results and items that are annotated as `kind`."""
     if kind == Json[str]:
         return to_json
@@ -88,20 +92,39 @@ def encoder(kind: Any) -> Callable[[Any], tuple[bytes, Mark]]:
     return encode
 
 
-def as_bytes(payload: bytes, _mark: Mark) -> bytes:
-    """Reads any payload as it is."""
-    return payload
+def as_bytes(payload: Payload, _mark: Mark = None) -> bytes:
+    """Reads any payload as it is, except that arrays become JSON. Raises ValueError if JSON cannot hold them."""
+    return payload.json() if isinstance(payload, Arrays) else payload
 
 
 @per_type
 def decoder(kind: Any) -> Decode:
     """Reads payloads as `kind`. The function raises ValueError."""
+    if kind in (None, types.NoneType):
+        return lambda _payload, _mark: None
+
+    read = _bytes_decoder(kind)
+    return lambda payload, mark: _arrays(kind, read, payload) if isinstance(payload, Arrays) else read(payload, mark)
+
+
+def _arrays(kind: Any, read_json: _DecodeBytes, payload: Arrays) -> Any:
+    """A reader of text or bytes gets the JSON, unless its type has a better place for the value."""
+    choices = get_args(kind) if get_origin(kind) in UNIONS else (kind,)
+    others = tuple(choice for choice in choices if choice not in (str, *_BINARY))
+    if others:
+        try:
+            return _json_reader(Union[others])(payload, "arrays")  # noqa: UP007
+        except ValueError as problem:
+            if len(others) == len(choices) or isinstance(problem, Ambiguous | _json.PastLimit):
+                raise
+    return read_json(payload.json(), payload.form())
+
+
+def _bytes_decoder(kind: Any) -> _DecodeBytes:
     if kind is bytes:
         return _bytes
     if kind is str:
         return _text
-    if kind in (None, types.NoneType):
-        return lambda _payload, _mark: None
 
     choices = get_args(kind) if get_origin(kind) in UNIONS else (kind,)
     others = tuple(choice for choice in choices if choice not in _BINARY)
@@ -128,7 +151,7 @@ def _is_never_text(payload: bytes, mark: Mark) -> bool:
     return mark in JSON_MARKS and not payload.startswith((b"{", b"["))
 
 
-def _bytes_or(binary: Any, decode: Decode, payload: bytes, mark: Mark) -> Any:
+def _bytes_or(binary: Any, decode: _DecodeBytes, payload: bytes, mark: Mark) -> Any:
     if mark in JSON_MARKS:
         return decode(payload, mark)
     if mark != "bytes":
@@ -140,14 +163,14 @@ def _bytes_or(binary: Any, decode: Decode, payload: bytes, mark: Mark) -> Any:
     return binary(payload)
 
 
-def _anything(decode: Decode, payload: bytes, mark: Mark) -> Any:
+def _anything(decode: _DecodeBytes, payload: bytes, mark: Mark) -> Any:
     if mark != "bytes":
         with contextlib.suppress(UnicodeDecodeError):
             return decode(payload, mark)
     return payload
 
 
-def _json_or_text(kind: Any) -> Decode:
+def _json_or_text(kind: Any) -> _DecodeBytes:
     read = _json_reader(kind)
     is_json = "json" in getattr(kind, "__metadata__", ()) or Json[str] in get_args(kind)
     may_be_text = any(member in (Any, object) or is_text(member) for member in members(kind))
@@ -189,10 +212,16 @@ def _has_bytes(kind: Any) -> bool:
 def _json_reader(kind: Any) -> Decode:
     if _has_bytes(kind):
         raise TypeError(f"cannot read JSON as {kind}: bytes are sent as they are, unless they are in a dataclass")
-    return (lambda payload, _: _json.load(payload)) if kind is Any else _reading.reader(kind)
+    return _untyped if kind is Any else _reading.reader(kind)
 
 
-def parse(payload: bytes, mark: Mark, kind: Kind[T]) -> T:
+def _untyped(payload: Payload, _mark: Mark) -> Any:
+    if not isinstance(payload, Arrays):
+        return _json.load(payload)
+    return _json_reader(object)(payload, "arrays")
+
+
+def parse(payload: Payload, mark: Mark, kind: Kind[T]) -> T:
     """Reads JSON, and checks that it is a `kind`."""
     value: T
     try:

@@ -13,11 +13,15 @@ import reprlib
 import types
 import typing
 from collections.abc import Callable
-from typing import Annotated, Any, Literal, NamedTuple, NotRequired, Required, TypeVar, get_args, get_origin
+from typing import Annotated, Any, Literal, NamedTuple, NotRequired, Required, TypeAlias, TypeVar, get_args, get_origin
 
-from . import _libraries, _scalars
-from ._kinds import UNIONS, Ambiguous, has_rivals, hints_of, is_text, members, per_type
+from . import _arrays, _libraries, _scalars
+from ._arrays import Array
+from ._kinds import UNIONS, Ambiguous, has_rivals, hints_of, is_array, is_text, members, names_array, per_type
+from ._places import with_arrays
 from ._trial import Convert, Trial
+
+_Build: TypeAlias = Callable[[Any], Convert]
 
 
 class _Field(NamedTuple):
@@ -36,14 +40,41 @@ def _mismatch(value: object, kind: Any) -> ValueError:
 
 
 def _expect(value: Any, kind: type) -> Any:
-    if type(value) is not kind:
-        raise _mismatch(value, kind)
-    return value
+    if type(value) is kind:
+        return value
+    # Its rows may be the items of a `list[ndarray]`.
+    if type(value) is Array and kind is list:
+        return _expect(value.to_lists(), list)
+    raise _mismatch(value, kind)
 
 
 @per_type
 def converter(kind: Any) -> Convert:
     """Builds a `kind` from parsed JSON. The function's second argument is `None`, unless a union is being tried."""
+    return _built(kind, converter)
+
+
+@per_type
+def converter_with_arrays(kind: Any) -> Convert:
+    """Like `converter`, for parsed JSON that may contain an `Array`. A type that names no array gets lists."""
+    if not names_array(kind):
+        convert = converter(kind)
+        return lambda value, trial: convert(_with_lists(value, trial), trial)
+    if own := _libraries.converter(kind):
+        return lambda value, _: own(with_arrays([kind], value))
+    return _built(kind, converter_with_arrays)
+
+
+def _with_lists(value: Any, trial: Trial | None) -> Any:
+    return _arrays.with_lists(value) if trial is None else trial.once(_parts_with_lists, value)
+
+
+def _parts_with_lists(value: Any, trial: Trial | None) -> Any:
+    return _arrays.with_lists(value, functools.partial(trial.once, _parts_with_lists) if trial else None)
+
+
+def _built(kind: Any, part: _Build) -> Convert:
+    """`part` gives the converters of the types that this one is made of."""
     origin, arguments = get_origin(kind) or kind, get_args(kind)
     if kind in (Any, object) or isinstance(kind, TypeVar):
         return lambda value, _: value
@@ -52,24 +83,36 @@ def converter(kind: Any) -> Convert:
     if kind in (str, int, bool, types.NoneType):
         return lambda value, _: value if type(value) is kind else _expect(value, kind)
     if own := _libraries.converter(kind):
-        return lambda value, _: own(value)
+        return functools.partial(_by_library, kind, own)
+    if is_array(kind):
+        return lambda value, _: _arrays.read(kind, value)
     if origin in (Annotated, Required, NotRequired):
-        return converter(arguments[0])
+        return part(arguments[0])
     if origin in UNIONS:
         fit = _best_fit if has_rivals(kind) else _first_fit
-        return functools.partial(fit, kind, [converter(choice) for choice in arguments])
+        return functools.partial(fit, kind, [part(choice) for choice in arguments])
     if origin is Literal:
         return functools.partial(_one_of, kind)
 
     # What these are made of is looked up on first use: types may be recursive.
     if _is_alias(kind):
-        target = functools.cache(lambda: converter(_unaliased(kind)))
+        target = functools.cache(lambda: part(_unaliased(kind)))
         return lambda value, trial: target()(value, None) if trial is None else trial.once(target(), value)
     if dataclasses.is_dataclass(origin) or typing.is_typeddict(origin):
-        return functools.partial(_record, origin, functools.cache(lambda: _fields(kind)))
+        return functools.partial(_record, origin, functools.cache(lambda: _fields(kind, part)))
     if isinstance(origin, type) and issubclass(origin, tuple) and hasattr(origin, "_fields"):
-        return functools.partial(_named_tuple, origin, functools.cache(lambda: _fields(kind)))
-    return _collection_converter(origin, arguments) or _scalar_converter(kind)
+        return functools.partial(_named_tuple, origin, functools.cache(lambda: _fields(kind, part)))
+    return _collection_converter(origin, arguments, part) or _scalar_converter(kind)
+
+
+def _by_library(kind: Any, convert: Callable[[Any], Any], value: Any, _: Trial | None) -> Any:
+    """A model may build its arrays from JSON with a validator of its own."""
+    try:
+        return convert(value)
+    except ValueError:
+        if not names_array(kind):
+            raise
+    return convert(with_arrays([kind], value))
 
 
 def _is_alias(kind: Any) -> bool:
@@ -78,7 +121,7 @@ def _is_alias(kind: Any) -> bool:
 
 
 def _unaliased(kind: Any) -> Any:
-    if not _is_alias(kind) or _libraries.owner(kind):
+    if not _is_alias(kind) or is_array(kind) or _libraries.owner(kind):
         return kind
     return _unaliased(kind.__supertype__ if hasattr(kind, "__supertype__") else kind.__value__)
 
@@ -103,7 +146,7 @@ def _first_fit(kind: Any, choices: list[Convert], value: Any, trial: Trial | Non
 
 
 def _best_fit(kind: Any, choices: list[Convert], value: Any, trial: Trial | None) -> Any:
-    has_parts = isinstance(value, (dict, list))
+    has_parts = isinstance(value, (dict, list, Array))
     if trial is None and has_parts:
         trial = Trial()
         read = _best_fit(kind, choices, value, trial)
@@ -142,7 +185,7 @@ def _best_fit(kind: Any, choices: list[Convert], value: Any, trial: Trial | None
 
 
 def _no_fit(kind: Any, value: Any, problems: list[ValueError]) -> ValueError:
-    if not isinstance(value, dict | list):
+    if not isinstance(value, dict | list | Array):
         return _mismatch(value, kind)
     return min(problems, key=lambda problem: isinstance(problem, _OtherTag))
 
@@ -154,7 +197,7 @@ def _one_of(kind: Any, value: Any, _: Trial | None) -> Any:
     raise _mismatch(value, kind)
 
 
-def _fields(kind: Any) -> list[_Field]:
+def _fields(kind: Any, part: _Build) -> list[_Field]:
     record, hints = get_origin(kind) or kind, hints_of(kind, include_extras=True)
     if issubclass(record, tuple):
         needed = {name: name not in record._field_defaults for name in record._fields}
@@ -166,7 +209,7 @@ def _fields(kind: Any) -> list[_Field]:
 
     # An alias would cost two frames of the stack at every level.
     kinds = {name: _unaliased(hints.get(name, Any)) for name in needed}
-    return [_Field(name, converter(one), needed[name], get_origin(one) is Literal) for name, one in kinds.items()]
+    return [_Field(name, part(one), needed[name], get_origin(one) is Literal) for name, one in kinds.items()]
 
 
 def _record(kind: Any, fields: Callable[[], list[_Field]], value: Any, trial: Trial | None) -> Any:
@@ -212,7 +255,7 @@ def _mapping(convert_key: Convert, convert_item: Convert, value: Any, trial: Tri
 
 
 def _named_tuple(kind: Any, fields: Callable[[], list[_Field]], value: Any, trial: Trial | None) -> Any:
-    if len(_expect(value, list)) > len(kind._fields):
+    if len(value := _expect(value, list)) > len(kind._fields):
         raise _mismatch(value, kind)
     return _record(kind, fields, dict(zip(kind._fields, value, strict=False)), trial)
 
@@ -235,22 +278,22 @@ def _key_converter(kind: Any) -> Convert:
     return key
 
 
-def _collection_converter(origin: Any, arguments: tuple[Any, ...]) -> Convert | None:
+def _collection_converter(origin: Any, arguments: tuple[Any, ...], part: _Build) -> Convert | None:
     if origin in (dict, collections.abc.Mapping):
         key = _key_converter(arguments[0] if arguments else str)
-        item = converter(arguments[1] if arguments else Any)
+        item = part(arguments[1] if arguments else Any)
         return functools.partial(_mapping, key, item)
     if origin is tuple and arguments and arguments[-1] is not ...:
-        return functools.partial(_fixed_tuple, [converter(argument) for argument in arguments])
+        return functools.partial(_fixed_tuple, [part(argument) for argument in arguments])
     if origin in (list, tuple, set, frozenset, collections.abc.Sequence):
         collect = list if origin is collections.abc.Sequence else origin
-        item = converter(arguments[0] if arguments else Any)
+        item = part(arguments[0] if arguments else Any)
         return lambda value, trial: collect(map(item, _expect(value, list), itertools.repeat(trial)))
     return None
 
 
 def _fixed_tuple(items: list[Convert], value: Any, trial: Trial | None) -> tuple[Any, ...]:
-    if len(_expect(value, list)) != len(items):
+    if len(value := _expect(value, list)) != len(items):
         raise _mismatch(value, f"{len(items)} items")
     return tuple(convert(item, trial) for convert, item in zip(items, value, strict=True))
 

@@ -15,6 +15,7 @@ from . import _codec, _marks, _native, _schema, _trace
 from ._executing import await_in
 from ._hooks import Hook, around, is_function
 from ._log import get_logger
+from ._payloads import Decode, Payload
 from ._request import Request
 from ._waiting import ASYNCIO, BLOCKING, Style, block
 from .errors import AppError, Error, TimedOut
@@ -32,7 +33,7 @@ _END_SECONDS = 1.0
 _UNTYPED = inspect.Parameter.empty
 _STREAMS = (abc.AsyncIterator, abc.AsyncIterable, abc.AsyncGenerator, abc.Iterator, abc.Iterable, abc.Generator)
 
-_Answer: TypeAlias = tuple[bytes, _marks.Mark] | tuple[bytes, _marks.Mark, Mapping[str, str]]
+_Answer: TypeAlias = tuple[Payload, _marks.Mark] | tuple[Payload, _marks.Mark, Mapping[str, str]]
 
 
 class Declared(NamedTuple):
@@ -53,7 +54,8 @@ class Declared(NamedTuple):
 
 def _request(call: _native.Call) -> Request:
     headers, caller, login, left = call.details()
-    return Request(call.body(), _marks.text_headers(headers), caller, time.monotonic() + left, call, login)
+    body: Any = call.body()
+    return Request(body, _marks.text_headers(headers), caller, time.monotonic() + left, call, login)
 
 
 def _item_kind(kind: Any) -> Any:
@@ -260,7 +262,7 @@ class Handler:
                     await _send(call, self._encode(item), style)
 
 
-async def _send(call: _native.Call, item: tuple[bytes, _marks.Mark], style: Style) -> None:
+async def _send(call: _native.Call, item: tuple[Payload, _marks.Mark], style: Style) -> None:
     try:
         await style.run(call.send(*item))
     except Error:
@@ -272,10 +274,10 @@ async def _send(call: _native.Call, item: tuple[bytes, _marks.Mark], style: Styl
         raise
 
 
-def _checked(kind: Any) -> _marks.Decode:
+def _checked(kind: Any) -> Decode:
     decode = _codec.as_bytes if kind is _UNTYPED else _codec.decoder(kind)
 
-    def checked(payload: bytes, mark: _marks.Mark) -> Any:
+    def checked(payload: Payload, mark: _marks.Mark) -> Any:
         try:
             return decode(payload, mark)
         except ValueError as problem:
@@ -285,7 +287,7 @@ def _checked(kind: Any) -> _marks.Decode:
 
 
 def _argument(kind: Any) -> Callable[[_native.Call], Any]:
-    if kind is _UNTYPED:
-        return _native.Call.body
     decode = _checked(kind)
+    if kind is _UNTYPED:
+        return lambda call: body if type(body := call.body()) is bytes else decode(body, None)
     return lambda call: decode(call.body(), call.mark())

@@ -70,9 +70,11 @@ def _refuse_repeats(pairs: list[tuple[str, Any]]) -> None:
         raise ValueError(f"two keys would both arrive as {reprlib.repr(key)}: give all keys the same type")
 
 
-def load(payload: bytes, parse_float: Callable[[str], Any] | None = None) -> Any:
+def load(
+    payload: bytes, parse_float: Callable[[str], Any] | None = None, parse_constant: Callable[[str], Any] | None = None
+) -> Any:
     try:
-        return json.loads(payload, parse_float=parse_float)
+        return json.loads(payload, parse_float=parse_float, parse_constant=parse_constant)
     except (json.JSONDecodeError, UnicodeDecodeError) as error:
         raise _not_json(payload, error) from None
     except (ValueError, RecursionError):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import sys
 import types
 import typing
 from collections.abc import Callable
@@ -54,6 +55,14 @@ def is_text(kind: Any) -> bool:
     return isinstance(kind, type) and issubclass(kind, str)
 
 
+def is_array(kind: Any) -> bool:
+    """`numpy.ndarray`, also with arguments, or `NDArray`, which newer releases of NumPy define by `type`."""
+    numpy, origin = sys.modules.get("numpy"), get_origin(kind) or kind
+    if numpy is not None and getattr(origin, "__name__", None) == "NDArray":
+        origin = get_origin(getattr(origin, "__value__", None))
+    return numpy is not None and origin is numpy.ndarray
+
+
 def members(kind: Any) -> list[Any]:
     """The types that a value of this one can have, without unions, aliases and annotations."""
     origin = get_origin(kind)
@@ -64,7 +73,7 @@ def members(kind: Any) -> list[Any]:
     if origin is Literal:
         return [type(choice) for choice in get_args(kind)]
     for alias in ("__supertype__", "__value__"):
-        if not isinstance(kind, type) and hasattr(kind, alias):
+        if not isinstance(kind, type) and hasattr(kind, alias) and not is_array(kind):
             return members(getattr(kind, alias))
     return [kind]
 
@@ -144,3 +153,9 @@ def parts(kind: Any, *, within_classes: bool = True) -> list[Any]:
             inner += field_types(part).values()
         found += [one for one in inner if one not in found]
     return found
+
+
+@per_type
+def names_array(kind: Any) -> bool:
+    """At any depth. Ask only when a value is read: a type may name one that is defined later."""
+    return any(map(is_array, parts(kind)))

@@ -7,9 +7,10 @@ import functools
 import json
 import sys
 from collections.abc import Callable
-from typing import Annotated, Any, Literal, get_args, get_origin
+from typing import Annotated, Any, Literal, NoReturn, TypeAlias, get_args, get_origin
 
 from . import _aliases
+from ._arrays import as_array
 from ._leaves import leaves, path_of
 
 # Bytes outside of a model are Base64, as in a dataclass.
@@ -17,22 +18,44 @@ _PYDANTIC_CONFIG = {"ser_json_bytes": "base64", "val_json_bytes": "base64"}
 _MASK = "**********"
 _MASK_BYTES = _MASK.encode()
 
+Fallback: TypeAlias = Callable[[Any], Any]
+"""Gives what a library writes in place of a value that it does not know, or raises TypeError."""
 
-def dumper(value: Any) -> Callable[[], Any] | None:
+
+def refuse(value: Any) -> NoReturn:
+    raise TypeError(f"cannot send a {type(value).__name__} as JSON")
+
+
+def _array_as_lists(value: Any) -> Any:
+    array = as_array(value)
+    return refuse(value) if array is None else array.tolist()
+
+
+def dumper(value: Any, fallback: Fallback = _array_as_lists) -> Callable[[], Any] | None:
     if hasattr(value, "model_dump"):
-        return lambda: _dumped(type(value), functools.partial(value.model_dump, mode="json", by_alias=True))
+        return lambda: _dumped(type(value), functools.partial(value.model_dump, mode="json", by_alias=True), fallback)
     if hasattr(value, "__struct_fields__"):
-        return lambda: sys.modules["msgspec"].to_builtins(value)
+        return lambda: sys.modules["msgspec"].to_builtins(value, enc_hook=fallback)
 
     # A secret would arrive as asterisks.
     kind: Any = type(value)
     if _is_pydantic(kind) and not hasattr(value, "get_secret_value"):
         dump = functools.partial(_adapter_of_class(kind).dump_python, (value,), mode="json", by_alias=True)
-        return lambda: _dumped(kind, dump)[0]
+        return lambda: _dumped(kind, dump, fallback)[0]
     return None
 
 
-def _dumped(kind: Any, dump: Callable[..., Any]) -> Any:
+def _dumped(kind: Any, dump: Callable[..., Any], fallback: Fallback) -> Any:
+    """A model's own `model_dump`, or that of pydantic before 2.11, may take no fallback."""
+    try:
+        return _readable(kind, dump)
+    except ValueError as problem:
+        if "unknown type" not in str(problem):
+            raise
+    return _readable(kind, functools.partial(dump, fallback=fallback))
+
+
+def _readable(kind: Any, dump: Callable[..., Any]) -> Any:
     """pydantic reads a `Json` field only as `round_trip` writes it, but that leaves out the computed fields."""
     return _merged(dump(), dump(round_trip=True)) if _has_json_field(kind) else dump()
 
@@ -51,25 +74,26 @@ def _has_json_field(kind: Any) -> bool:
     return any(isinstance(name := part.get("type"), str) and name == "json" for part in leaves(schema, dict))
 
 
-def as_json(value: Any) -> bytes | None:
+def as_json(value: Any, fallback: Fallback) -> bytes | None:
     """The JSON of a record, which still has the keys that its `dumper` would merge."""
     if hasattr(value, "__struct_fields__"):
-        return bytes(sys.modules["msgspec"].json.encode(value))
-    return bytes(value.__pydantic_serializer__.to_json(value)) if hasattr(value, "__pydantic_serializer__") else None
+        return bytes(sys.modules["msgspec"].json.encode(value, enc_hook=fallback))
+    serializer = getattr(value, "__pydantic_serializer__", None)
+    return bytes(serializer.to_json(value, fallback=fallback)) if serializer else None
 
 
 @functools.lru_cache(maxsize=1024)
-def writer(kind: Any) -> Callable[[Any], bytes] | None:
+def writer(kind: Any) -> Callable[[Any, Fallback], bytes] | None:
     """Writes the JSON of a model or a struct in one step."""
     if hasattr(kind, "__struct_fields__"):
-        encode: Callable[[Any], bytes] = sys.modules["msgspec"].json.encode
-        return encode
+        encode: Callable[..., bytes] = sys.modules["msgspec"].json.encode
+        return lambda value, fallback: encode(value, enc_hook=fallback)
 
     # A model's own `model_dump` decides what is sent.
     model = getattr(sys.modules.get("pydantic.main"), "BaseModel", None)
     is_model = model is not None and issubclass(kind, model) and kind.model_dump is model.model_dump
     if is_model and not _has_json_field(kind):
-        return lambda value: value.__pydantic_serializer__.to_json(value, by_alias=True)
+        return lambda value, fallback: value.__pydantic_serializer__.to_json(value, by_alias=True, fallback=fallback)
     return None
 
 
@@ -125,7 +149,7 @@ def _with_pydantic(
             value = _aliases.renamed(kind, value)
         try:
             text = json.dumps(value, allow_nan=False, default=_decimal_text)
-        except TypeError:  # It contains bytes that were read already.
+        except TypeError:  # It contains bytes or arrays that were read already.
             return _unmasked(from_python(value), _MASK in leaves(value, str))
         return _unmasked(from_json(text), _MASK in text)
 

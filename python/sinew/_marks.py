@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any, Literal, TypeAlias
 
 RawHeaders: TypeAlias = Iterable[tuple[str, bytes]]
 
-Mark: TypeAlias = Literal["text", "bytes", "json", "base64", "utf8", "mixed"] | None
+Mark: TypeAlias = Literal["text", "bytes", "json", "base64", "utf8", "mixed", "arrays"] | None
 """What a payload is, where its bytes alone are ambiguous."""
-
-Decode: TypeAlias = Callable[[bytes, Mark], Any]
 
 _TEXT_HEADER, _KIND_HEADER = "Sinew-Text", "Sinew-Kind"
 JSON_MARKS = ("json", "base64", "utf8", "mixed")

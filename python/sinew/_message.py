@@ -17,12 +17,12 @@ def _text(self: Message) -> str:
 
 def _json(self: Message, kind: Any = Any) -> Any:
     """The payload, parsed as JSON. Raises ValueError unless it is a `kind`."""
-    return _codec.parse(self.payload, _marks.mark_in(self.raw_headers), kind)
+    return _codec.parse(self._content, _marks.mark_in(self.raw_headers), kind)
 
 
 def _read(self: Message, kind: Any = Any) -> Any:
     """The value that was sent, as a handler's parameter of this type would get it. Raises ValueError."""
-    return _codec.decoder(kind)(self.payload, _marks.mark_in(self.raw_headers))
+    return _codec.decoder(kind)(self._content, _marks.mark_in(self.raw_headers))
 
 
 def _headers(self: Message) -> dict[str, str]:

@@ -13,8 +13,12 @@ from . import _libraries, _scalars
 
 def plain(value: Any) -> Any:
     """What JSON can hold in place of a value that it does not know."""
-    if dump := _libraries.dumper(value):
-        return dump()
+    dump = _libraries.dumper(value)
+    return dump() if dump else own_plain(value)
+
+
+def own_plain(value: Any) -> Any:
+    """Like `plain`, for a value that belongs to no library."""
     if dataclasses.is_dataclass(value):
         return {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
     if isinstance(value, enum.Enum):
@@ -25,7 +29,7 @@ def plain(value: Any) -> Any:
         return list(value)
     if hasattr(value, "tolist"):  # NumPy's arrays and numbers
         return _with_python_times(value).tolist()
-    raise TypeError(f"cannot send a {type(value).__name__} as JSON")
+    return _libraries.refuse(value)
 
 
 def _with_python_times(array: Any) -> Any:

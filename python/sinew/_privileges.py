@@ -19,7 +19,9 @@ from typing import Any
 _SWITCHES = ("setuid", "seteuid", "setreuid", "setresuid", "chroot")
 
 # What the package takes from the standard library only when it needs it.
-_STANDARD = ("asyncio", "concurrent.futures.thread", "datetime", "inspect", "ipaddress", "json", "logging", "socket")
+_STANDARD = (
+    "asyncio", "concurrent.futures.thread", "ctypes", "datetime", "inspect", "ipaddress", "json", "logging", "socket",
+)  # fmt: skip
 
 # These are loaded at the start, or only by the command or pytest.
 _NEVER_LAZY = ("__init__.py", "__main__.py", "testing.py")

@@ -8,12 +8,13 @@ from dataclasses import dataclass, field
 
 from . import _marks, _native
 from .errors import AppError
-from .records import Readable
+from .records import Readable, content_in
 
 _UNAVAILABLE = 503
 
 
-@dataclass(frozen=True)
+@content_in("body")
+@dataclass(frozen=True, repr=False)
 class Request(Readable):
     """An incoming call. A handler gets it through a parameter with this annotation."""
 
@@ -49,9 +50,6 @@ class Request(Readable):
         """
         text = str(reason).encode(errors="replace").decode()
         return AppError(_UNAVAILABLE if self._call is None else self._call.decline(text), text)
-
-    def _bytes(self) -> bytes:
-        return self.body
 
     def _mark(self) -> _marks.Mark:
         return None if self._call is None else self._call.mark()

@@ -14,7 +14,7 @@ M = TypeVar("M", bound=StoredMessage)
 def stored(kind: Callable[..., M], row: Any, *own_fields: Any) -> M:
     message, seconds, deleted, source, key, attempts, error = row
     when = datetime.fromtimestamp(seconds, UTC)
-    fields = message.topic, message.payload, message.raw_headers, message.id, message.seq, when, deleted, source
+    fields = message.topic, message._content, message.raw_headers, message.id, message.seq, when, deleted, source
     return kind(*fields, *own_fields, key=key, attempts=attempts, error=error)
 
 

@@ -50,7 +50,7 @@ def _reader(kind: Any) -> Callable[[Attempt], Any]:
 
     def read(job: Attempt) -> Any:
         try:
-            return decode(job.payload, _marks.mark_in(job.raw_headers))
+            return decode(job._content(), _marks.mark_in(job.raw_headers))
         except ValueError as problem:
             raise GiveUp(f"invalid job: {problem}") from None
 

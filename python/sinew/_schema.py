@@ -17,7 +17,7 @@ import uuid
 from typing import Annotated, Any, Literal, NotRequired, Required, TypeAlias, get_args, get_origin
 
 from . import _libraries, _scalars
-from ._kinds import UNIONS, hints_of, is_text, members
+from ._kinds import UNIONS, hints_of, is_array, is_text, members
 from ._plain import all_plain
 
 Schema: TypeAlias = dict[str, Any]
@@ -64,6 +64,8 @@ class _Describer:
             return {"type": _TYPES[kind]}
         if library := _libraries.owner(kind):
             return self._from_library(library, kind)
+        if is_array(kind):
+            return _array()
         if origin in (Annotated, Required, NotRequired):
             return self.describe(arguments[0])
         if origin in UNIONS:
@@ -130,7 +132,8 @@ class _Describer:
         for suffix in _suffixes():
             template = f"#/$defs/{{name}}{suffix}"
             if library == "msgspec":
-                [schema], named = sys.modules["msgspec"].json.schema_components([kind], ref_template=template)
+                describe = sys.modules["msgspec"].json.schema_components
+                [schema], named = describe([kind], ref_template=template, schema_hook=_array_for_msgspec)
             else:
                 mode = "validation" if self._is_read else "serialization"
                 adapter = sys.modules["pydantic"].TypeAdapter(tuple[kind])
@@ -167,7 +170,21 @@ def _pydantic_generator() -> Any:
                 return inner
             return {"type": "string", "contentMediaType": "application/json", "contentSchema": inner}
 
+        def is_instance_schema(self, schema: Any) -> Any:
+            return _array() if is_array(schema["cls"]) else super().is_instance_schema(schema)
+
     return Generator
+
+
+def _array() -> Schema:
+    """The lists that a reader without arrays gets. A type does not say how deeply they are nested."""
+    return {"type": "array", "items": {}}
+
+
+def _array_for_msgspec(kind: Any) -> Schema:
+    if not is_array(kind):
+        raise NotImplementedError
+    return _array()
 
 
 def _suffixes() -> collections.abc.Iterator[str]:

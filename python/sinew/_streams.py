@@ -48,7 +48,7 @@ class Receipt:
         return Stored(*await self._session.run(self._native.wait()))
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, repr=False)
 class Delivery(StoredMessage):
     """A message that a worker has to settle. One that is dropped unsettled counts as failed, and comes again."""
 

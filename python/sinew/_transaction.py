@@ -7,6 +7,7 @@ from typing import Any, Protocol, Self, TypeVar, Unpack
 
 from . import _codec, _native
 from ._attempt import Attempt
+from ._payloads import Payload
 from ._session import Session
 from ._streams import Bucket, Delivery, Queue
 from ._trace import traced
@@ -123,7 +124,7 @@ class Transaction:
         self._check_open()
         self._steps.append(step)
 
-    def _change(self, bucket: Bucket, key: str, value: bytes | None, options: dict[str, Any]) -> None:
+    def _change(self, bucket: Bucket, key: str, value: Payload | None, options: dict[str, Any]) -> None:
         async def step() -> None:
             self._native.put(await bucket._open(), key, value, options)
 

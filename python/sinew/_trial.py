@@ -8,6 +8,7 @@ import reprlib
 from collections.abc import Callable
 from typing import Any, NamedTuple, TypeAlias
 
+from ._arrays import Array, is_ndarray
 from ._kinds import Ambiguous
 from ._plain import plain
 
@@ -43,7 +44,7 @@ class Trial:
 
     def once(self, convert: Convert, value: Any) -> Any:
         """Call it wherever a type can contain itself."""
-        if self._is_repeating or not isinstance(value, (dict, list)):
+        if self._is_repeating or not isinstance(value, (dict, list, Array)):
             return convert(value, self)
 
         key = id(convert), id(value)
@@ -75,7 +76,7 @@ class Trial:
         return known[0] if known else None
 
     def is_unchanged(self, sent: Any, read: Any) -> bool:
-        return isinstance(read, (dict, list)) and self._changes(sent, read) == (0, 0, True)
+        return (isinstance(read, (dict, list)) or type(sent) is Array) and self._changes(sent, read) == (0, 0, True)
 
     def choose(self, union: object, value: Any, fits: list[tuple[Convert, Any]]) -> Any:
         """Takes the reading that changes the value least, and of several the first."""
@@ -108,6 +109,8 @@ class Trial:
 
         (lost, added, is_equal), pairs = _own_changes(sent, read)
         for sent_part, read_part in pairs:
+            if sent_part is read_part:
+                continue
             inner = self._changes(sent_part, read_part)
             lost, added, is_equal = lost + inner.lost, added + inner.added, is_equal and inner.is_equal
 
@@ -136,13 +139,20 @@ class Trial:
         return is_guess
 
 
-_NONE, _CONVERTED = _Changes(), _Changes(is_equal=False)
+_NONE, _CONVERTED, _RESPELLED = _Changes(), _Changes(is_equal=False), _Changes(added=1, is_equal=False)
 
 
 def _own_changes(sent: Any, read: Any) -> tuple[_Changes, list[tuple[Any, Any]]]:
     """The changes at the top level, and the pairs of parts below it."""
+    if type(sent) is Array:
+        return _NONE if is_ndarray(read) and read.dtype == sent.dtype else _RESPELLED, []
+    is_built_in = isinstance(read, _BUILT_IN)
+    if not is_built_in and is_ndarray(read):
+        # Lists that fit are closer to what was sent, even if each of their numbers is respelled.
+        return _Changes(added=read.size + 1, is_equal=False), []
+
     try:
-        again = read if isinstance(read, _BUILT_IN) else plain(read)
+        again = read if is_built_in else plain(read)
     except (TypeError, ValueError):
         return _CONVERTED, []
 

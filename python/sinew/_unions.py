@@ -8,7 +8,8 @@ import json
 from collections.abc import Iterator
 from typing import Any, get_origin
 
-from ._convert import converter
+from ._arrays import Array, as_array, is_ndarray
+from ._convert import converter, converter_with_arrays
 from ._kinds import field_types, has_rivals, parts
 from ._plain import all_plain, plain
 from ._trial import Trial
@@ -21,6 +22,7 @@ class Check:
         self._trial = Trial()
         # By `id`. The object is kept, so that no other gets its id.
         self._trees: dict[int, tuple[Any, object]] = {}
+        self._converter = converter
 
     def verify(self, value: Any) -> None:
         """Raises if a field of a dataclass would be read as another member of its union."""
@@ -29,14 +31,14 @@ class Check:
             item = getattr(value, name)
             tree = self._as_parsed(item)
             try:
-                arriving = self._trial.once(converter(hint), tree)
+                arriving = self._trial.once(self._converter(hint), tree)
             except RecursionError:
                 raise
             except Exception:  # So a reader of this class raises too, and any other is not concerned.
                 continue
 
             for sent, read in _pairs(item, arriving):
-                if type(sent) in declared and type(sent) is not type(read) and sent != read:
+                if type(sent) in declared and type(sent) is not type(read) and _differ(sent, read):
                     raise ValueError(
                         f"the {type(sent).__name__} in {kind.__name__}.{name} would arrive as {type(read).__name__}: "
                         f"convert it, or change the type {hint}"
@@ -60,10 +62,17 @@ class Check:
             tree = {}
             for key, item in zip(keys, value.values(), strict=False):
                 tree[key] = self._as_parsed(item)
+        elif (array := as_array(value)) is not None:
+            tree = Array(array.dtype.str[1:], lambda: array, array.tolist)
+            self._converter = converter_with_arrays
         else:
             tree = self._as_parsed(plain(value))
         self._trees[id(value)] = tree, value
         return tree
+
+
+def _differ(sent: Any, read: Any) -> bool:
+    return is_ndarray(sent) or is_ndarray(read) or sent != read
 
 
 def has_unions(kind: Any) -> bool:

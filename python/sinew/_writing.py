@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import dataclasses
+import itertools
 import json
 import math
 from collections.abc import Callable
 from typing import Any
 
 from . import _json, _libraries, _unions
+from ._arrays import Packer
 from ._leaves import children, fields_with, forms_of, has_mixed_keys, leaves, path_of
 from ._marks import Mark
-from ._plain import all_plain, plain
+from ._payloads import Payload
+from ._plain import all_plain, own_plain
 
 _BINARY = (bytes, bytearray)
 
@@ -19,8 +22,8 @@ _BINARY = (bytes, bytearray)
 _ENDLESS = ("Circular reference detected", "serialization depth exceeded")
 
 
-def write(value: Any) -> tuple[bytes, Mark]:
-    """The JSON, and the mark of the bytes in it. An error names the field that has caused it."""
+def write(value: Any) -> tuple[Payload, Mark]:
+    """The payload, and the mark of the arrays or the bytes in it. An error names the field that has caused it."""
     writer = _Writer()
     try:
         payload = writer.dump(value)
@@ -28,11 +31,14 @@ def write(value: Any) -> tuple[bytes, Mark]:
         raise _located(problem, value, writer) from None
 
     _libraries.refuse_masked(value, payload)
-    return payload, writer.mark()
+    _json.check_depth(payload)
+    arrays = writer.arrays.pack(payload, writer.mark())
+    return (payload, writer.mark()) if arrays is None else (arrays, "arrays")
 
 
 class _Writer:
     def __init__(self) -> None:
+        self.arrays = Packer()
         self._forms: set[Mark] = set()
         self._unions: _unions.Check | None = None
 
@@ -40,7 +46,7 @@ class _Writer:
         return "mixed" if len(self._forms) > 1 else next(iter(self._forms), None)
 
     def dump(self, value: Any) -> bytes:
-        if payload := _by_library(value, self._forms):
+        if payload := _by_library(value, self._forms, self._array):
             return payload
 
         encoder = _json.encoder(self._plain)
@@ -63,22 +69,25 @@ class _Writer:
         if isinstance(value, _BINARY):
             self._forms.add("base64")
 
-        dump = _libraries.dumper(value)
+        dump = _libraries.dumper(value, self._array)
         if dump is None:
             if _unions.has_unions(value.__class__):
                 self._unions = self._unions or _unions.Check()
                 self._unions.verify(value)
-            return plain(value)
+            return self.arrays.stand_in(value) or own_plain(value)
 
         tree = dump()
         _refuse_nan(value)
-        if has_mixed_keys(value) and (payload := _libraries.as_json(value)):
+        if has_mixed_keys(value) and (payload := _libraries.as_json(value, self._array)):
             _json.refuse_repeated_keys(payload)
         _add_forms(value, lambda: tree, self._forms)
         return tree
 
+    def _array(self, value: Any) -> Any:
+        return self.arrays.stand_in(value) or _libraries.refuse(value)
 
-def _by_library(value: Any, forms: set[Mark]) -> bytes | None:
+
+def _by_library(value: Any, forms: set[Mark], fallback: _libraries.Fallback) -> bytes | None:
     """The JSON of a model, a struct or a list of them, as its library writes it. `None` for any other value."""
     records = value if type(value) is list and value else [value]
     kind: Any = type(records[0])
@@ -86,7 +95,8 @@ def _by_library(value: Any, forms: set[Mark]) -> bytes | None:
     if write is None or any(type(record) is not kind for record in records):
         return None
 
-    payload = b"[%b]" % b",".join(map(write, records)) if records is value else write(value)
+    written = b",".join(map(write, records, itertools.repeat(fallback)))
+    payload = b"[%b]" % written if records is value else written
     if b"null" in payload or b"NaN" in payload or b"Infinity" in payload:
         _refuse_nan(value)
     if fields_with(kind, dict) and has_mixed_keys(value):

@@ -165,7 +165,7 @@ class RetainedView(View[Message], _views.Values):
 class Client(_Closing[_client.Client]):
     """A connection to the mesh, which reconnects by itself. Any thread may use it.
 
-    In payloads, arguments and results, bytes stay bytes, a `str` is UTF-8, and anything else is JSON.
+    In payloads, arguments and results, bytes stay bytes, a `str` is UTF-8, and other values are JSON or arrays.
     """
 
     def __init__(self, inner: _client.Client) -> None:

@@ -129,7 +129,7 @@ class AppError(Error):
     def __init__(self, code: int, body: object = b"") -> None:
         if not 0 <= code <= 0xFFFF:
             raise InvalidArgument(f"the code of an AppError is from 0 to 65535, not {code}")
-        self.code, self.body = code, _codec.encode(body)[0]
+        self.code, self.body = code, _codec.as_bytes(*_codec.encode(body))
 
     def json(self, kind: Kind[T] = Any) -> T:
         """The body, parsed as JSON."""

@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from dataclasses import dataclass, field
+import contextlib
+import copyreg
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field, fields
 from datetime import datetime
-from typing import Any, Generic, Literal, TypeAlias, TypeVar
+from typing import Any, ClassVar, Generic, Literal, TypeAlias, TypeVar
 
 from . import _codec, _marks
 from ._kinds import Kind, Result, T
 from ._message import Message as Message
+from ._payloads import Payload
 from .errors import Error
 
 E_co = TypeVar("E_co", covariant=True)
+R = TypeVar("R", bound="Readable")
 
 
 class Readable:
@@ -20,8 +24,25 @@ class Readable:
 
     __slots__ = ()
 
-    def _bytes(self) -> bytes:
-        raise NotImplementedError
+    # Set by `content_in`.
+    _CONTENT: ClassVar[str]
+    _content: ClassVar[Callable[[Any], Any]]
+
+    def __repr__(self) -> str:
+        record: Any = self
+        values = self._fields()
+        shown = ", ".join(f"{one.name}={values[one.name]!r}" for one in fields(record) if one.repr)
+        return f"{type(self).__qualname__}({shown})"
+
+    def _fields(self) -> dict[str, Any]:
+        """The values that the record was made with. Unlike its attributes, they never turn arrays into JSON."""
+        record: Any = self
+        names = [one.name for one in fields(record)]
+        return {name: self._content() if name == self._CONTENT else getattr(self, name) for name in names}
+
+    def _payload(self) -> Payload:
+        payload: Payload = self._content()
+        return payload
 
     def _mark(self) -> _marks.Mark:
         raise NotImplementedError
@@ -29,16 +50,34 @@ class Readable:
     @property
     def text(self) -> str:
         """The content as text."""
-        return self._bytes().decode()
+        return _codec.as_bytes(self._payload()).decode()
 
     def json(self, kind: Kind[T] = Any) -> T:
         """The content, parsed as JSON. Raises ValueError unless it is a `kind`."""
-        return _codec.parse(self._bytes(), self._mark(), kind)
+        return _codec.parse(self._payload(), self._mark(), kind)
 
     def read(self, kind: Kind[T] = Any) -> T:
         """The value that was sent, as a handler's parameter of this type would get it. Raises ValueError."""
-        value: T = _codec.decoder(kind)(self._bytes(), self._mark())
+        value: T = _codec.decoder(kind)(self._payload(), self._mark())
         return value
+
+
+def content_in(name: str) -> Callable[[type[R]], type[R]]:
+    """Names the field that holds the payload. For arrays the attribute gives JSON, made at its first use."""
+
+    def install(record: Any) -> Any:
+        get: Callable[[Any], Any] = lambda self: vars(self)[name]  # noqa: E731
+        put: Callable[[Any, Any], None] = lambda self, content: vars(self).update({name: content})  # noqa: E731
+        if "__slots__" in vars(record):
+            get, put = vars(record)[name].__get__, vars(record)[name].__set__
+            # The state that a dataclass pickles by itself would have the JSON.
+            record.__reduce__ = lambda self: (vars(copyreg)["__newobj__"], (type(self),), [*self._fields().values()])
+
+        setattr(record, name, property(lambda self: _codec.as_bytes(get(self)), put))
+        record._CONTENT, record._content = name, lambda self: get(self)
+        return record
+
+    return install
 
 
 @dataclass(frozen=True)
@@ -131,7 +170,8 @@ class Description:
     output_item: dict[str, Any] | None
 
 
-@dataclass(frozen=True)
+@content_in("body")
+@dataclass(frozen=True, repr=False)
 class Reply(Readable):
     """A result with its headers. A handler may return one, and a caller asks for it with `result=Reply`."""
 
@@ -139,13 +179,18 @@ class Reply(Readable):
     headers: Mapping[str, str] = field(default_factory=dict)
     answered_by: AnsweredBy | None = field(default=None, repr=False, compare=False, kw_only=True)
     """`None` for a cached result, for the reply of a subscriber, and if the client's node is older than 0.3.0."""
-    _received: tuple[bytes, _marks.Mark] | None = field(default=None, repr=False, compare=False, kw_only=True)
+    _received: tuple[Payload, _marks.Mark] | None = field(default=None, repr=False, compare=False, kw_only=True)
 
-    def _encoded(self) -> tuple[bytes, _marks.Mark]:
+    def _encoded(self) -> tuple[Payload, _marks.Mark]:
         """A reply that a handler passes on keeps its mark."""
-        return self._received if self._received and self._received[0] is self.body else _codec.encode(self.body)
+        body = self._content()
+        with contextlib.suppress(ValueError):
+            # After `dataclasses.replace`, the body is the JSON of the arrays.
+            if self._received and (body is self._received[0] or body is _codec.as_bytes(*self._received)):
+                return self._received
+        return _codec.encode(body)
 
-    def _bytes(self) -> bytes:
+    def _payload(self) -> Payload:
         return self._encoded()[0]
 
     def _mark(self) -> _marks.Mark:
@@ -299,7 +344,8 @@ class Stored:
     duplicate: bool
 
 
-@dataclass(frozen=True, slots=True)
+@content_in("payload")
+@dataclass(frozen=True, slots=True, repr=False)
 class StoredMessage(Readable):
     topic: str
     payload: bytes
@@ -329,14 +375,12 @@ class StoredMessage(Readable):
     def headers(self) -> dict[str, str]:
         return _marks.text_headers(self.raw_headers)
 
-    def _bytes(self) -> bytes:
-        return self.payload
-
     def _mark(self) -> _marks.Mark:
         return _marks.mark_in(self.raw_headers)
 
 
-@dataclass(frozen=True, slots=True)
+@content_in("value")
+@dataclass(frozen=True, slots=True, repr=False)
 class Entry(Readable):
     """One revision of a key."""
 
@@ -348,9 +392,6 @@ class Entry(Readable):
     _stored_mark: _marks.Mark = field(default=None, repr=False, compare=False)
     is_stale: bool = field(default=False, compare=False)
     """The key may have a newer value: the bucket is a copy that lags, or a listing or a watch has no leader."""
-
-    def _bytes(self) -> bytes:
-        return self.value
 
     def _mark(self) -> _marks.Mark:
         return self._stored_mark

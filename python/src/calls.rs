@@ -13,6 +13,7 @@ use sinew_client::{
 use tokio::sync::Mutex;
 
 use crate::arguments::{Options, configure, data, flag, headers, one_of, time, unknown};
+use crate::arrays;
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::marks;
@@ -98,14 +99,15 @@ fn answerer_row(by: &AnsweredBy) -> (String, u64, Option<String>) {
 pub(crate) fn call(
     client: &Client,
     name: &str,
-    body: &[u8],
+    body: &Bound<'_, PyAny>,
     options: &Options<'_>,
     asks_subscribers: bool,
     is_detailed: bool,
 ) -> PyResult<Operation> {
-    let (call, body) = (builder(client, name, options)?, Bytes::copy_from_slice(body));
+    let (call, body) = (builder(client, name, options)?, arrays::owned(body)?);
     let result = move |reply: sinew_client::Reply| {
-        let (body, mark) = (reply.body.clone(), marks::name(Mark::of(reply.headers())));
+        let mark = Mark::of(reply.headers());
+        let (body, mark) = (arrays::received(reply.body.clone(), mark), marks::name(mark));
         match is_detailed {
             true => value((body, mark, header_list(reply.headers()), reply.answered_by().map(answerer_row))),
             false => value((body, mark)),
@@ -152,12 +154,12 @@ pub(crate) fn describe(client: &Client, name: &str, timeout: &Bound<'_, PyAny>) 
 pub(crate) fn open_call(
     client: &Client,
     name: &str,
-    body: Option<&[u8]>,
+    body: Option<&Bound<'_, PyAny>>,
     options: &Options<'_>,
     needs_answer: bool,
     is_detailed: bool,
 ) -> PyResult<Operation> {
-    let (call, body) = (builder(client, name, options)?, body.map(Bytes::copy_from_slice));
+    let (call, body) = (builder(client, name, options)?, body.map(arrays::owned).transpose()?);
     let procedure = Arc::from(name);
     let source = move |answers| marked_answers(answers, procedure, needs_answer, is_detailed);
     calling(name, async move {
@@ -176,6 +178,7 @@ fn marked_answers(answers: Answers, name: Arc<str>, needs_answer: bool, is_detai
         (answers, name, needs_answer, is_detailed),
         async |(mut answers, name, needs_answer, is_detailed): (Answers, Arc<str>, bool, bool)| {
             let answer = answers.next().await.or_else(|| needs_answer.then(|| Ok(Bytes::new())));
+            let answer = answer.map(|answer| answer.map(|body| arrays::received(body, answers.mark())));
             let mark = marks::name(answers.mark());
             let answer = answer.map(|answer| answer.map_err(|error| Failure::from(error).calling(&name)));
             let row = answer.map(|answer| match is_detailed {
@@ -192,11 +195,11 @@ fn marked_answers(answers: Answers, name: Arc<str>, needs_answer: bool, is_detai
 pub(crate) fn gather(
     client: &Client,
     name: &str,
-    body: &[u8],
+    body: &Bound<'_, PyAny>,
     answers: u16,
     options: &Options<'_>,
 ) -> PyResult<Operation> {
-    let (call, body) = (builder(client, name, options)?.answers(answers), Bytes::copy_from_slice(body));
+    let (call, body) = (builder(client, name, options)?.answers(answers), arrays::owned(body)?);
     let (sdk, procedure, called) = (client.sdk()?.clone(), name.to_owned(), name.to_owned());
 
     calling(name, async {
@@ -209,7 +212,7 @@ pub(crate) fn gather(
             let (answer, name) = (answer.map_err(|failure| failure.calling(&called))?, called.clone());
             Ok(made(move |py| {
                 let result = match answer.result {
-                    Ok(body) => value(body)(py)?,
+                    Ok(body) => value(arrays::received(body, answer.mark))(py)?,
                     Err(error) => Failure::from(error).calling(&name).exception(py)?.unbind(),
                 };
                 let (node, provider) = (answer.node.to_string(), answer.provider.to_string());
@@ -228,9 +231,9 @@ pub(crate) struct Sender(Owned<Arc<Mutex<Option<CallSender>>>>);
 #[pymethods]
 impl Sender {
     /// Gives `False` if the call has ended. Its answers then have the outcome.
-    fn send(&self, item: &[u8], mark: Option<&str>) -> PyResult<Operation> {
+    fn send(&self, item: &Bound<'_, PyAny>, mark: Option<&str>) -> PyResult<Operation> {
         let mark = marks::named(mark);
-        let (sender, item) = (Arc::clone(self.0.get()?), Bytes::copy_from_slice(item));
+        let (sender, item) = (Arc::clone(self.0.get()?), arrays::owned(item)?);
         Operation::new(async move {
             let mut sender = sender.lock().await;
             let Some(sender) = &mut *sender else { return Ok(value(false)) };

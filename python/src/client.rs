@@ -8,6 +8,7 @@ use sinew::Destination;
 use sinew_client::{Builder, ConnectionEvent, FlushError, Mark, Reconnect};
 
 use crate::arguments::{Options, configure, data, flag, time, unknown};
+use crate::arrays;
 use crate::failure::Failure;
 use crate::marks;
 use crate::operation::{Operation, Outcome};
@@ -34,7 +35,7 @@ pub(crate) fn connect(
     let builder = sinew::client_builder(Destination { server, context, realm, identity }, program).map_err(invalid)?;
     let (builder, reconnect) = configure((builder, Reconnect::default()), options, set)?;
     Operation::spawned(async move {
-        let client = builder.reconnect(reconnect).connect().await?;
+        let client = builder.reconnect(reconnect).arrays().connect().await?;
         tokio::spawn(client.events().for_each(|event| async move { log(&event) }));
         Ok(made(|_| Ok(Client(Arc::new(Owned::new(client)?)))))
     })
@@ -131,8 +132,8 @@ impl Client {
     }
 
     /// Like `try_publish`, for a value that Python has encoded.
-    fn try_publish_encoded(&self, topic: &str, payload: &[u8], mark: Option<&str>) -> PyResult<bool> {
-        self.publish_now(topic, payload, marks::named(mark))
+    fn try_publish_encoded(&self, topic: &str, payload: &Bound<'_, PyAny>, mark: Option<&str>) -> PyResult<bool> {
+        self.publish_now(topic, arrays::borrowed(payload)?, marks::named(mark))
     }
 
     fn id(&self) -> PyResult<String> {

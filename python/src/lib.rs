@@ -4,6 +4,7 @@
 //! Python thread polls. Its waker only makes a socket readable, on which that thread or its event loop waits.
 
 mod arguments;
+mod arrays;
 mod batches;
 mod calls;
 mod client;
@@ -55,6 +56,7 @@ fn command(py: Python<'_>, arguments: Vec<OsString>, python: OsString, own_argum
 mod _native {
     #[pymodule_export]
     use crate::{
+        arrays::Arrays,
         batches::{Batch, serve_batches},
         calls::{Sender, call, describe, gather, open_call},
         client::{Client, connect},

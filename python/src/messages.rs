@@ -6,11 +6,11 @@ use std::task::Poll;
 use bytes::Bytes;
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
-use pyo3::pybacked::PyBackedBytes;
 use pyo3::types::{PyBytes, PyString};
-use sinew_client::{Draft, Event, PeerId, Policy, PublishError, RefusedRun, SubscribeError};
+use sinew_client::{Draft, Event, Mark, PeerId, Policy, PublishError, RefusedRun, SubscribeError};
 
 use crate::arguments::{Options, configure, data, flag, headers, one_of, time, unknown};
+use crate::arrays::{self, Arrays};
 use crate::client::{Client, explained};
 use crate::failure::Failure;
 use crate::operation::Operation;
@@ -25,8 +25,9 @@ use crate::value::{HeaderList, header_list, made, none, value};
 pub(crate) struct Message {
     #[pyo3(get)]
     topic: Py<PyString>,
-    #[pyo3(get)]
-    payload: Py<PyBytes>,
+    /// Bytes, or [`Arrays`].
+    #[pyo3(get, name = "_content")]
+    content: Py<PyAny>,
     #[pyo3(get)]
     raw_headers: HeaderList,
     #[pyo3(get)]
@@ -39,16 +40,27 @@ pub(crate) struct Message {
 }
 
 impl Message {
-    pub(crate) fn copy(py: Python<'_>, message: &sinew_client::Message) -> Self {
-        Self {
+    pub(crate) fn copy(py: Python<'_>, message: &sinew_client::Message) -> PyResult<Self> {
+        let mut raw_headers = header_list(message.headers());
+        let content = if Mark::of(message.headers()) == Some(Mark::Arrays) {
+            // A program may pass the headers on with `payload`, which is JSON.
+            let arrays = Arrays::new(message.payload());
+            raw_headers.retain(|(key, _)| key != Mark::HEADER);
+            raw_headers.extend(arrays.form().map(|form| (Mark::HEADER.to_owned(), Bytes::from(form))));
+            arrays.into_py_any(py)?
+        } else {
+            PyBytes::new(py, message.payload()).into_any().unbind()
+        };
+
+        Ok(Self {
             topic: PyString::new(py, message.topic()).unbind(),
-            payload: PyBytes::new(py, message.payload()).unbind(),
-            raw_headers: header_list(message.headers()),
+            content,
+            raw_headers,
             id: message.id().map(Bytes::copy_from_slice),
             seq: message.seq(),
             retained: message.is_retained(),
             publisher: message.publisher(),
-        }
+        })
     }
 }
 
@@ -61,7 +73,12 @@ impl Message {
         if let Some(given) = headers {
             message = self::headers(message, given, |message, key, value| message?.with_header(key, value))?;
         }
-        Ok(Self::copy(payload.py(), &message.map_err(Failure::from)?))
+        Self::copy(payload.py(), &message.map_err(Failure::from)?)
+    }
+
+    #[getter]
+    fn payload<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyBytes>> {
+        arrays::plain(self.content.bind(py))
     }
 
     #[getter]
@@ -70,7 +87,7 @@ impl Message {
     }
 
     fn __repr__(&self, py: Python<'_>) -> PyResult<String> {
-        Ok(format!("Message({}, {})", self.topic.bind(py).repr()?, self.payload.bind(py).repr()?))
+        Ok(format!("Message({}, {})", self.topic.bind(py).repr()?, self.content.bind(py).repr()?))
     }
 }
 
@@ -98,13 +115,13 @@ pub(crate) fn draft<P: AsRef<[u8]>>(
 pub(crate) fn publish(
     client: &Client,
     topic: &str,
-    payload: Bound<'_, PyBytes>,
+    payload: &Bound<'_, PyAny>,
     options: &Options<'_>,
     report: bool,
     acked_within: Option<&Bound<'_, PyAny>>,
 ) -> PyResult<Operation> {
     // No copy, although the operation may wait. Only Python's threads poll it and drop it.
-    let payload = PyBackedBytes::from(payload);
+    let payload = arrays::held(payload)?;
 
     let (draft, deadline) = (draft(client, topic, payload, options)?, acked_within.map(time).transpose()?);
     client.operation(|client| async move {
@@ -153,7 +170,7 @@ pub(crate) struct Subscription(Owned<Arc<Slot<sinew_client::Subscription>>>);
 /// A message, or a gap as the number of missed messages: 0 after a reconnect, when that is unknown.
 fn item(py: Python<'_>, event: Event) -> PyResult<Py<PyAny>> {
     match event {
-        Event::Message(message) => Message::copy(py, &message).into_py_any(py),
+        Event::Message(message) => Message::copy(py, &message)?.into_py_any(py),
         Event::Lagged(missed) => missed.into_py_any(py),
         _ => 0.into_py_any(py),
     }

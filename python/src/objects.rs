@@ -8,6 +8,7 @@ use sinew::OutputFile;
 use sinew_client::streams::{self, ObjectError, ObjectInfo};
 use tokio::fs::File;
 
+use crate::arrays;
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::operation::Operation;
@@ -39,9 +40,9 @@ fn failure(error: ObjectError) -> Failure {
 // Transfers are spawned, so that hashing does not hold up Python.
 #[pymethods]
 impl Objects {
-    fn put(&self, name: String, content: &[u8]) -> PyResult<Operation> {
+    fn put(&self, name: String, content: &Bound<'_, PyAny>) -> PyResult<Operation> {
         let objects = self.0.get()?.clone();
-        let content = content.to_vec();
+        let content = arrays::plain(content)?.as_bytes().to_vec();
         Operation::spawned(async move { Ok(value(info_row(objects.put(&name, &content[..]).await.map_err(failure)?))) })
     }
 

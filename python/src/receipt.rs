@@ -6,6 +6,7 @@ use pyo3::prelude::*;
 use sinew_client::streams::{Stored, StreamError};
 
 use crate::arguments::Options;
+use crate::arrays;
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::messages::draft;
@@ -40,7 +41,12 @@ impl Receipt {
 
 /// Queues a durable message, and gives its receipt.
 #[pyfunction]
-pub(crate) fn store(client: &Client, topic: &str, payload: &[u8], options: &Options<'_>) -> PyResult<Operation> {
-    let draft = draft(client, topic, payload.to_vec(), options)?;
+pub(crate) fn store(
+    client: &Client,
+    topic: &str,
+    payload: &Bound<'_, PyAny>,
+    options: &Options<'_>,
+) -> PyResult<Operation> {
+    let draft = draft(client, topic, arrays::borrowed(payload)?.to_vec(), options)?;
     Operation::new(async move { Ok(receipt(draft.send_durable().await?)) })
 }

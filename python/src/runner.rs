@@ -204,7 +204,7 @@ impl Attempt {
             attempt.set_busy(false);
             return Ok(None);
         }
-        Ok(Some((stored_row(py, attempt), attempt.deliveries())))
+        Ok(Some((stored_row(py, attempt)?, attempt.deliveries())))
     }
 
     fn has_ended(&self) -> PyResult<bool> {

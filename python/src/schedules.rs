@@ -5,13 +5,20 @@ use pyo3::prelude::*;
 use sinew_client::streams::ScheduleInfo;
 
 use crate::arguments::{Options, configure, headers, time, unknown};
+use crate::arrays;
 use crate::operation::Operation;
 use crate::streams::Stream;
 use crate::value::{none, value};
 use crate::work::Queue;
 
 #[pyfunction]
-pub(crate) fn schedule(queue: &Queue, name: &str, payload: &[u8], options: &Options<'_>) -> PyResult<Operation> {
+pub(crate) fn schedule(
+    queue: &Queue,
+    name: &str,
+    payload: &Bound<'_, PyAny>,
+    options: &Options<'_>,
+) -> PyResult<Operation> {
+    let payload = arrays::borrowed(payload)?;
     let scheduling = configure(queue.0.get()?.schedule(name, payload), options, |new, option, given| match option {
         "every" => Ok(new.every(time(given)?)),
         "cron" => Ok(new.cron(given.extract::<&str>()?)),

@@ -15,6 +15,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
 use crate::arguments::{Options, configure, flag, headers, metadata, time, unknown};
+use crate::arrays::{self, Received};
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::lease::Offer;
@@ -192,8 +193,9 @@ impl Call {
         Ok(self.request()?.headers().get("traceparent").is_some())
     }
 
-    fn body(&self) -> PyResult<&[u8]> {
-        Ok(&self.request()?.body)
+    fn body(&self) -> PyResult<Received> {
+        let request = self.request()?;
+        Ok(arrays::received(request.body.clone(), Mark::of(request.headers())))
     }
 
     fn mark(&self) -> PyResult<MarkName> {
@@ -247,16 +249,17 @@ impl Call {
         Operation::new(async move {
             let next = async {
                 let mut items = call.items.lock().await;
-                Some((items.next().await?, marks::name(items.mark())))
+                let item = items.next().await?;
+                Some((arrays::received(item, items.mark()), marks::name(items.mark())))
             };
             let item = call.ended.run_until_cancelled(next).await;
             Ok(value(item.ok_or(SendError::Ended)?))
         })
     }
 
-    fn send(&self, item: &[u8], mark: Option<&str>) -> PyResult<Operation> {
+    fn send(&self, item: &Bound<'_, PyAny>, mark: Option<&str>) -> PyResult<Operation> {
         let mark = marks::named(mark);
-        let (call, item) = (Arc::clone(self.0.get()?), Bytes::copy_from_slice(item));
+        let (call, item) = (Arc::clone(self.0.get()?), arrays::owned(item)?);
         Operation::new(async move {
             call.sender.lock().await.send_marked(item, mark).await?;
             Ok(none())
@@ -264,8 +267,8 @@ impl Call {
     }
 
     #[pyo3(signature = (body, mark, headers = None))]
-    fn reply(&self, body: &[u8], mark: Option<&str>, headers: Option<&Bound<'_, PyAny>>) -> PyResult<()> {
-        let mut response = Ok(Response::new(Bytes::copy_from_slice(body)));
+    fn reply(&self, body: &Bound<'_, PyAny>, mark: Option<&str>, headers: Option<&Bound<'_, PyAny>>) -> PyResult<()> {
+        let mut response = Ok(Response::new(arrays::owned(body)?));
         if let Some(given) = headers {
             response = self::headers(response, given, |response, key, value| response?.header(key, value))?;
         }

@@ -9,6 +9,7 @@ use sinew_client::streams::{
 };
 
 use crate::arguments::{Options, configure, one_of, texts, time, unknown};
+use crate::arrays::{self, Received};
 use crate::client::Client;
 use crate::marks::{self, MarkName};
 use crate::messages::Message;
@@ -151,11 +152,12 @@ pub(crate) fn start(given: &Bound<'_, PyAny>) -> PyResult<Start> {
 /// attempts and error.
 pub(crate) type StoredRow = (Message, f64, bool, Option<(String, u64)>, Option<String>, Option<u32>, Option<String>);
 
-pub(crate) fn stored_row(py: Python<'_>, stored: &StoredMessage) -> StoredRow {
+pub(crate) fn stored_row(py: Python<'_>, stored: &StoredMessage) -> PyResult<StoredRow> {
     let source = stored.source().map(|(topic, seq)| (topic.to_owned(), seq));
     let key = stored.key().map(str::to_owned);
     let error = stored.error().map(str::to_owned);
-    (Message::copy(py, stored), timestamp(stored.time()), stored.is_deletion(), source, key, stored.attempts(), error)
+    let message = Message::copy(py, stored)?;
+    Ok((message, timestamp(stored.time()), stored.is_deletion(), source, key, stored.attempts(), error))
 }
 
 #[pymethods]
@@ -209,7 +211,7 @@ impl Stream {
         let stream = self.filtered(filter)?;
         Operation::new(async move {
             let found = if let Some(seq) = seq { stream.get(seq).await? } else { stream.last().await? };
-            Ok(made(|py| Ok(found.map(|stored| stored_row(py, &stored)))))
+            Ok(made(|py| found.map(|stored| stored_row(py, &stored)).transpose()))
         })
     }
 
@@ -262,7 +264,7 @@ impl Stream {
     fn read(&self, start: &Bound<'_, PyAny>, filter: Vec<String>, stale: bool) -> PyResult<Operation> {
         let (stream, start) = (self.filtered(filter)?, self::start(start)?);
         let item = |event| match event {
-            ReadEvent::Message(stored) => made(move |py| Ok(stored_row(py, &stored))),
+            ReadEvent::Message(stored) => made(move |py| stored_row(py, &stored)),
             ReadEvent::Lagged(missed) => value(missed),
             ReadEvent::CaughtUp => value("caught-up"),
             ReadEvent::Stale => value("stale"),
@@ -292,9 +294,9 @@ pub(crate) fn open_bucket(client: &Client, name: String) -> PyResult<Operation> 
     })
 }
 
-fn entry_row(entry: Entry) -> (String, bytes::Bytes, u64, f64, bool, MarkName, bool) {
+fn entry_row(entry: Entry) -> (String, Received, u64, f64, bool, MarkName, bool) {
     let Entry { key, value, revision, time, deleted, mark, is_stale, .. } = entry;
-    (key, value, revision, timestamp(time), deleted, marks::name(mark), is_stale)
+    (key, arrays::received(value, mark), revision, timestamp(time), deleted, marks::name(mark), is_stale)
 }
 
 fn entry_rows(entries: Vec<Entry>) -> Value {
@@ -325,8 +327,8 @@ impl Bucket {
     }
 
     /// Without a value it deletes the key. Gives the new revision.
-    fn put(&self, key: &str, value: Option<&[u8]>, options: &Options<'_>) -> PyResult<Operation> {
-        let put = self.change(key, value, options)?;
+    fn put(&self, key: &str, value: Option<&Bound<'_, PyAny>>, options: &Options<'_>) -> PyResult<Operation> {
+        let put = self.change(key, value.map(arrays::borrowed).transpose()?, options)?;
         Operation::new(async { Ok(self::value(put.await.map_err(write_failure)?)) })
     }
 

@@ -5,6 +5,7 @@ use pyo3::prelude::*;
 use sinew_client::streams;
 
 use crate::arguments::Options;
+use crate::arrays;
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::messages::draft;
@@ -39,19 +40,19 @@ impl Transaction {
         Ok(Self(Owned::new(Mutex::new(Some(client.sdk()?.transaction())))?))
     }
 
-    fn publish(&self, client: &Client, topic: &str, payload: &[u8], options: &Options<'_>) -> PyResult<()> {
-        let message = draft(client, topic, payload.to_vec(), options)?;
+    fn publish(&self, client: &Client, topic: &str, payload: &Bound<'_, PyAny>, options: &Options<'_>) -> PyResult<()> {
+        let message = draft(client, topic, arrays::borrowed(payload)?.to_vec(), options)?;
         self.change(|transaction| transaction.publish(message))
     }
 
     /// Without a value it deletes the key.
-    fn put(&self, bucket: &Bucket, key: &str, value: Option<&[u8]>, options: &Options<'_>) -> PyResult<()> {
-        let put = bucket.change(key, value, options)?;
+    fn put(&self, bucket: &Bucket, key: &str, value: Option<&Bound<'_, PyAny>>, options: &Options<'_>) -> PyResult<()> {
+        let put = bucket.change(key, value.map(arrays::borrowed).transpose()?, options)?;
         self.change(|transaction| transaction.put(put))
     }
 
-    fn push(&self, queue: &Queue, payload: &[u8], options: &Options<'_>) -> PyResult<()> {
-        let job = queue.job(payload, options)?;
+    fn push(&self, queue: &Queue, payload: &Bound<'_, PyAny>, options: &Options<'_>) -> PyResult<()> {
+        let job = queue.job(arrays::borrowed(payload)?, options)?;
         self.change(|transaction| transaction.push(job))
     }
 

@@ -39,7 +39,7 @@ impl Entry for Presence {
 
 impl Entry for sinew_client::Message {
     fn into_value(self) -> Value {
-        made(move |py| Ok(Message::copy(py, &self)))
+        made(move |py| Message::copy(py, &self))
     }
 }
 

@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::arguments::{Options, configure, data, headers, one_of, time, unknown};
+use crate::arrays;
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::operation::Operation;
@@ -48,8 +49,8 @@ impl Queue {
 #[pymethods]
 impl Queue {
     /// Queues a job, and gives its receipt.
-    fn push(&self, payload: &[u8], options: &Options<'_>) -> PyResult<Operation> {
-        let push = self.job(payload, options)?;
+    fn push(&self, payload: &Bound<'_, PyAny>, options: &Options<'_>) -> PyResult<Operation> {
+        let push = self.job(arrays::borrowed(payload)?, options)?;
         Operation::new(async move { Ok(receipt(push.send().await?)) })
     }
 
@@ -100,7 +101,7 @@ impl Consumer {
     fn work(&self) -> PyResult<Operation> {
         let consumer = self.sdk()?;
         let item = |job: streams::Delivery| {
-            made(|py| Ok((stored_row(py, &job), job.deliveries(), job.ack_wait().as_secs_f64(), Delivery::new(job)?)))
+            made(|py| Ok((stored_row(py, &job)?, job.deliveries(), job.ack_wait().as_secs_f64(), Delivery::new(job)?)))
         };
 
         Operation::new(async move {

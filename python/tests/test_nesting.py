@@ -14,6 +14,7 @@ from typing import Any, Literal, NamedTuple, TypedDict
 from uuid import UUID
 
 import msgspec
+import numpy
 import pydantic
 import pytest
 
@@ -156,6 +157,27 @@ def test_a_recursive_union_arrives_in_steps_proportional_to_its_size(family: str
             assert decoder(kind)(*encode(value)) == value
 
         return round_trip, len(json.dumps(value, default=_fields_of))
+
+    assert_proportional(make)
+
+
+@dataclass
+class Scan:
+    ranges: numpy.ndarray
+    next: Sweep | Scan | dict | None = None
+
+
+@dataclass
+class Sweep(Scan):
+    angle: int = 0
+
+
+def test_a_recursive_union_with_arrays_takes_proportional_steps() -> None:
+    def make(depth: int) -> tuple[Callable[[], object], int]:
+        value = None
+        for _ in range(depth):
+            value = Scan(numpy.zeros(2), value)
+        return lambda: decoder(Scan)(*encode(value)), depth
 
     assert_proportional(make)
 
