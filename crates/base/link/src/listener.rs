@@ -44,7 +44,6 @@ pub struct Listener {
 }
 
 #[derive(Debug)]
-#[expect(clippy::large_enum_variant, reason = "there is one per listener")]
 enum Socket {
     Quic {
         endpoint: Endpoint,

@@ -127,6 +127,7 @@ pub struct Publisher {
 }
 
 #[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "nearly all entries are runs")]
 enum Waiting {
     Run(PendingRun),
     /// What is left of a mixed run, after a part that was blocked.

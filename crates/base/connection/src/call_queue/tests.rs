@@ -195,7 +195,7 @@ fn closing_returns_the_unwritten_requests() {
     assert!(!queue.is_held());
     assert!(queue.collect(&mut Vec::new(), 1) > 0);
     assert_eq!(queue.close(), [5, 6, 7], "requests 3 and 4 were collected together");
-    assert_eq!(queue.close(), []);
+    assert!(queue.close().is_empty());
 }
 
 #[test]
