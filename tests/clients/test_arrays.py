@@ -1,11 +1,12 @@
-"""Clients of MQTT and NATS get arrays as JSON lists."""
+"""Clients of MQTT, NATS and HTTP and the command get arrays as JSON lists, and are told if JSON cannot hold them."""
 
+import json
 from collections.abc import Awaitable, Callable
 
 import nats
 
 from mqtt_client import Client
-from nats_support import connect, settle
+from nats_support import connect, curl, settle
 from nodes import HERE, PATIENCE, Node
 
 __all__ = ["connect"]
@@ -41,3 +42,47 @@ async def test_nats_gets_live_and_stored_arrays(mesh: list[Node], connect: Calla
     for durable in (None, "worker"):
         consumer = await client.jetstream().pull_subscribe(name, durable)
         assert [message.data for message in await consumer.fetch(1, PATIENCE)] == [LISTS]
+
+
+def rows(output: bytes) -> list[dict[str, object]]:
+    return [json.loads(line) for line in output.splitlines()]
+
+
+def test_listings_have_a_key_that_json_cannot_hold(mesh: list[Node], name: str) -> None:
+    node = mesh[0]
+    node.sinew("kv", "create", name)
+    for sample in ("alone", "mask"):
+        publish(node, f"$kv.{name}.{sample}", sample, "--level=durable")
+
+    for alone, mask in (rows(node.sinew("kv", "ls", name, "--json").stdout), curl(node, f"/kv/{name}").json()["keys"]):
+        assert alone["value"] == LISTS.decode()
+        assert "infinity" in str(mask["unreadable"])
+    assert b"infinity" in node.sinew("kv", "history", f"{name}/mask").stdout
+    assert curl(node, f"/kv/{name}/alone").body == LISTS
+    assert curl(node, f"/kv/{name}/mask").status == 406
+
+
+def test_a_replay_without_a_message_does_not_pass_for_complete(mesh: list[Node], name: str) -> None:
+    node = mesh[0]
+    node.sinew("stream", "create", name)
+    for sample in ("alone", "mask", "alone"):
+        publish(node, f"{name}.a", sample, "--level=durable")
+
+    for command in (("stream", "export", name), ("sub", f"{name}.a", "--from=first", "--no-follow", "--json")):
+        done = node.sinew(*command, "--timeout=20s", check=False)
+        assert done.returncode == 3
+        assert [row.get("payload") or row["event"] for row in rows(done.stdout)] == [LISTS.decode(), "lagged", LISTS.decode()]
+        assert b"cannot show message 2" in done.stderr
+    for query in ("", "?from=first"):
+        page = curl(node, f"/streams/{name}/messages{query}").json()
+        assert ["unreadable" in row for row in page["messages"]] == [False, True, False]
+
+
+def test_a_retained_value_that_json_cannot_hold_names_the_cause(mesh: list[Node], name: str) -> None:
+    publish(mesh[0], name, "mask", "--retain")
+
+    done = mesh[0].sinew("sub", name, "--last", "--for=2s", "--timeout=20s", check=False)
+    assert done.returncode == 3
+    assert b"infinity" in done.stderr
+    assert b"cut off" not in done.stderr
+    assert b"unreadable" in curl(mesh[0], f"/peek?topic={name}").body

@@ -128,3 +128,16 @@ test('a node of release 0.2.0 gets lists, also of what was queued before it has 
     await assert.rejects(send, { code: 'invalid-argument', executed: 'no' });
   }
 });
+
+test('a listing fails instead of leaving out a value that JSON cannot hold', async (t) => {
+  const full = bucket(open(t, node), 'listed');
+  await full.put('mask', MASK);
+  await full.put('small', SMALL);
+
+  const lists = without(37, 'Hello', (bytes) => bytes.length - 8);
+  const plain = bucket(open(t, node, { WebSocket: lists, onWarning() {} }), 'listed');
+  assert.deepEqual(await plain.keys(), ['mask', 'small']);
+  await assert.rejects(plain.entries(), /infinity/);
+  await assert.rejects(plain.history('mask'), /infinity/);
+  assert.equal((await plain.entries('small')).length, 1);
+});

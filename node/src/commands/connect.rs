@@ -41,12 +41,14 @@ pub(super) async fn connect_or_wait(
 }
 
 /// Like [`connect`], for a command that answers no request. It reconnects.
-pub(crate) async fn connect_watcher(common: &Common, name: &str) -> anyhow::Result<Client> {
+pub(crate) async fn connect_watcher(common: &Common, name: &str, reads_arrays: bool) -> anyhow::Result<Client> {
     let builder = Target::of(common)?.builder(common, name).watcher();
+    let builder = if reads_arrays { builder.arrays() } else { builder };
     builder.reconnect(Reconnect::default()).connect().await.map_err(|error| explained(error, common))
 }
 
-/// Like [`connect`], for a command that stores messages again. It gets their arrays unchanged, and reconnects.
+/// Like [`connect`], for a command that stores messages again or converts them itself. It gets their arrays unchanged,
+/// and reconnects.
 pub(crate) async fn connect_copier(common: &Common, name: &str) -> anyhow::Result<Client> {
     let builder = Target::of(common)?.builder(common, name).arrays();
     builder.reconnect(Reconnect::default()).connect().await.map_err(|error| explained(error, common))

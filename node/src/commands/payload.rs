@@ -10,12 +10,21 @@ use rustix::io::ioctl_fionread;
 use sinew_client::Headers;
 use sinew_protocols::json;
 pub(super) use sinew_protocols::json::{Payload, Values};
+use sinew_wire::arrays;
 use tokio::io::AsyncReadExt;
 
 use crate::exit::usage;
 
 /// No node or provider accepts more, so larger input is refused before it fills memory.
 pub(super) const MAX_PAYLOAD: u64 = 64 << 20;
+
+/// The most JSON that a command makes of a value with arrays.
+pub(super) const MAX_JSON: usize = 64 << 20;
+
+/// The payload of a value with arrays as JSON.
+pub(super) fn arrays_as_json(payload: &[u8]) -> Result<Vec<u8>, arrays::ArrayError> {
+    arrays::Payload::parse(payload)?.to_json(MAX_JSON)
+}
 
 /// The payload that the arguments name: a text, `-` for standard input, or a file.
 pub(super) async fn read(text: Option<&str>, file: Option<&Path>) -> anyhow::Result<Vec<u8>> {

@@ -159,6 +159,30 @@ export class Bucket extends Managed {
     if (signal?.aborted) throw cancelled(signal);
 
     if (reader.isStale) this.#staleReads++;
+    else if (reader.missed > 0) await this.#checkGap(pattern, currentOnly ? entries : undefined, signal);
     return entries;
+  }
+
+  /**
+   * A gap is a replaced value, or one that this client cannot read. A lookup fails for the latter.
+   *
+   * @param current - The current values that were read. Without them, all revisions are looked up.
+   */
+  async #checkGap(pattern: string, current: Entry[] | undefined, signal: AbortSignal | undefined): Promise<void> {
+    const { session, name } = this;
+    if (current) {
+      const known = new Set(current.filter((entry) => !entry.deleted).map((entry) => entry.key));
+      for (const key of await this.#listKeys(pattern, signal)) {
+        if (!known.has(key)) await this.get(key, { signal });
+      }
+      return;
+    }
+
+    const info = await describe(session, { name }, session.within(signal), true);
+    const scope = { stream: name, streamId: info.id, topics: [keyTopic(name, pattern)], filtered: true };
+    for (let through = info.lastSeq; through > 0;) {
+      const head = { type: 'Latest', ...scope, through, max: 1, stale: false } as const;
+      through = (await session.ask('Page', head, session.within(signal))).next;
+    }
   }
 }

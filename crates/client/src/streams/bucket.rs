@@ -9,7 +9,7 @@ use futures::stream::{self, BoxStream, StreamExt};
 use sinew_topic::validate_topic;
 use sinew_wire::Mark;
 use sinew_wire::stream::{
-    Fetch, Rejection, Request, Response, Start, StreamConfig, StreamInfo, StreamKind, check_name,
+    Fetch, Latest, Rejection, Request, Response, Start, StreamConfig, StreamInfo, StreamKind, check_name,
 };
 
 use super::error::StreamError;
@@ -180,7 +180,7 @@ impl Bucket {
     /// Like [`Bucket::get`], it reflects every write that was acknowledged before this call.
     ///
     /// # Errors
-    /// Those of [`Bucket::watch`], or no leader answers in time.
+    /// Those of [`Bucket::watch`], no leader answers in time, or the client reads no arrays and JSON cannot hold a value.
     #[doc(alias = "list")]
     pub async fn entries(&self, pattern: &str) -> Result<Vec<Entry>, StreamError> {
         self.values(self.client.current_info(&self.name).await?, pattern).await
@@ -212,7 +212,7 @@ impl Bucket {
     /// # Errors
     /// Those of [`Bucket::entries`].
     pub async fn history(&self, key: &str) -> Result<Vec<Entry>, StreamError> {
-        self.open(self.client.current_info(&self.name).await?, key, false, true).await?.until_caught_up().await
+        self.revisions(self.client.current_info(&self.name).await?, key).await
     }
 
     /// Like [`Bucket::history`], but possibly outdated if no leader answers.
@@ -220,7 +220,7 @@ impl Bucket {
     /// # Errors
     /// Those of [`Bucket::watch`].
     pub async fn history_stale(&self, key: &str) -> Result<Vec<Entry>, StreamError> {
-        self.open(self.client.stream_info(&self.name).await?, key, false, true).await?.until_caught_up().await
+        self.revisions(self.client.stream_info(&self.name).await?, key).await
     }
 
     async fn list_keys(&self, info: &StreamInfo, pattern: &str) -> Result<Vec<String>, StreamError> {
@@ -242,10 +242,32 @@ impl Bucket {
     }
 
     async fn values(&self, info: StreamInfo, pattern: &str) -> Result<Vec<Entry>, StreamError> {
-        let changes = self.open(info, pattern, true, true).await?.until_caught_up().await?;
+        let (changes, has_gap) = self.open(info.clone(), pattern, true, true).await?.until_caught_up().await?;
         let mut latest = BTreeMap::new();
         latest.extend(changes.into_iter().map(|entry| (entry.key.clone(), entry)));
+
+        // A gap is a replaced value, or one that this client cannot read. A lookup fails for the latter.
+        if has_gap && !info.is_stale {
+            for key in self.list_keys(&info, pattern).await? {
+                if latest.get(&key).is_none_or(|entry| entry.deleted) {
+                    self.get(&key).await?;
+                }
+            }
+        }
         Ok(latest.into_values().filter(|entry| !entry.deleted).collect())
+    }
+
+    async fn revisions(&self, info: StreamInfo, key: &str) -> Result<Vec<Entry>, StreamError> {
+        let scope = scope_of(&info, &[format!("$kv.{}.{key}", self.name)]);
+        let mut latest = Latest { scope, through: info.last_seq, max: 1, stale: info.is_stale };
+        let (revisions, has_gap) = self.open(info, key, false, true).await?.until_caught_up().await?;
+
+        // A gap is a removed revision, or one that this client cannot read. A lookup fails for the latter.
+        while has_gap && latest.through > 0 {
+            let (_, page) = Unread::decode(self.client.shared().ask(&Request::Latest(latest.clone())).await?)?;
+            latest.through = page.next.min(latest.through - 1);
+        }
+        Ok(revisions)
     }
 
     async fn open(
@@ -418,13 +440,15 @@ impl Watch {
         stream::try_unfold(self, async |mut watch| Ok(Some((watch.next().await?, watch)))).boxed()
     }
 
-    async fn until_caught_up(mut self) -> Result<Vec<Entry>, StreamError> {
-        let mut entries = Vec::new();
+    /// Also returns whether there was a gap.
+    async fn until_caught_up(mut self) -> Result<(Vec<Entry>, bool), StreamError> {
+        let (mut entries, mut has_gap) = (Vec::new(), false);
         loop {
             match self.next().await? {
                 WatchEvent::Entry(entry) => entries.push(entry),
-                WatchEvent::Lagged(_) | WatchEvent::Stale | WatchEvent::Resumed => {}
-                WatchEvent::CaughtUp => return Ok(entries),
+                WatchEvent::Lagged(_) => has_gap = true,
+                WatchEvent::Stale | WatchEvent::Resumed => {}
+                WatchEvent::CaughtUp => return Ok((entries, has_gap)),
             }
         }
     }

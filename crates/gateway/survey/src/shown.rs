@@ -41,12 +41,16 @@ pub fn last(topic: &str, last: &LastMessage, retained: bool, preview: Option<usi
         #[serde(flatten)]
         message: json::Message<'a>,
         size: usize,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        unreadable: Option<String>,
     }
     let json = sinew_wire::arrays::entries_as_json(&last.entry, sinew_wire::MAX_STORED_PAYLOAD);
 
-    // The payload that JSON cannot hold is shown like any other bytes.
+    // The payload that JSON cannot hold is shown as bytes, with the reason.
+    let unreadable = json.as_ref().err().map(ToString::to_string);
     let ((_, entry), publisher) =
         (Entries::new(json.as_deref().unwrap_or(&last.entry)).next()?, last.publisher.to_string());
     let message = message(topic, Entry { payload: start_of(entry.payload, preview), ..entry }, &publisher, last.seq);
-    serde_json::to_value(Last { message: json::Message { retained, ..message }, size: entry.payload.len() }).ok()
+    serde_json::to_value(Last { message: json::Message { retained, ..message }, size: entry.payload.len(), unreadable })
+        .ok()
 }

@@ -6,9 +6,11 @@ use anyhow::Result;
 use serde_json::json;
 use sinew_client::Client;
 use sinew_client::streams::{DEAD_LETTERS, JobState, OrderBy, ReadEvent, Start, StoredMessage};
+use sinew_wire::Mark;
 use sinew_wire::stream::{DEAD_PREFIX, check_name};
 
 use crate::cli::ConsumerName;
+use crate::commands::payload::arrays_as_json;
 use crate::commands::subscribe::stored::print_json;
 use crate::commands::table::Listing;
 use crate::human::age;
@@ -105,7 +107,10 @@ pub(super) async fn dead(client: &Client, queue: &str, limit: usize, output: Out
 }
 
 fn cells_of(letter: &StoredMessage) -> [String; 6] {
-    let payload: String = String::from_utf8_lossy(&letter.payload()[..]).chars().take(PREVIEW).collect();
+    let json = (Mark::of(letter.headers()) == Some(Mark::Arrays))
+        .then(|| arrays_as_json(letter.payload()).unwrap_or_else(|error| format!("({error})").into_bytes()));
+    let payload: String =
+        String::from_utf8_lossy(json.as_deref().unwrap_or(&letter.payload()[..])).chars().take(PREVIEW).collect();
     [
         letter.seq().to_string(),
         letter.source().map(|(_, seq)| seq.to_string()).unwrap_or_default(),

@@ -2,12 +2,15 @@
 
 use anyhow::{Context, Result};
 use serde_json::{Value, json};
-use sinew_client::Client;
 use sinew_client::streams::{Bucket, Entry, Put, Rejection, StreamConfig, StreamError, StreamKind, WatchEvent};
+use sinew_client::{Client, Reconnect};
+use sinew_wire::Mark;
+use sinew_wire::arrays::ArrayError;
 
 use super::manage;
-use super::session::{ensure_current, offer_stale, report_stale, with_client};
+use super::session::{ensure_current, offer_stale, report_stale, work_with};
 use crate::cli::{Common, KeyChange, KeyPath, KvCommand};
+use crate::commands::connect::{connect, connect_copier};
 use crate::commands::payload::{self, Payload};
 use crate::commands::signals::Signals;
 use crate::commands::table::Listing;
@@ -20,7 +23,11 @@ use crate::stdout::{Stdout, stdout_closed};
 const PREVIEW: usize = 60;
 
 pub(crate) async fn run(command: KvCommand, common: Common, output: Output) -> Result<Code> {
-    with_client(&common, "sinew kv", async |client| match command {
+    let client = match command {
+        KvCommand::Ls { .. } | KvCommand::History { .. } => connect_copier(&common, "sinew kv").await?,
+        _ => connect(&common, "sinew kv", Reconnect::default()).await?,
+    };
+    work_with(client, &common, async |client| match command {
         KvCommand::Put { change, value, file, ttl } => {
             let value = payload::read(value.as_deref(), file.as_deref()).await?;
             let put = client.bucket(&change.key.bucket).await?.put(&change.key.key, value);
@@ -135,7 +142,12 @@ async fn watch(client: &Client, keys: &KeyPath, mut left: u64, output: Output) -
 fn table(path: &KeyPath, entries: Vec<Entry>, output: Output) -> Result<()> {
     let listing = Listing { head: ["KEY", "REVISION", "TIME", "VALUE"], nothing: "no values" };
     let cells = |entry: &Entry| {
-        let mut value = if entry.deleted { "(deleted)".to_owned() } else { escape::payload(&entry.value).into_owned() };
+        let mut value = match converted(entry) {
+            _ if entry.deleted => "(deleted)".to_owned(),
+            Some(Ok(json)) => escape::payload(&json).into_owned(),
+            Some(Err(error)) => format!("({error})"),
+            None => escape::payload(&entry.value).into_owned(),
+        };
         if let Some((end, _)) = value.char_indices().nth(PREVIEW) {
             value.replace_range(end.., "...");
         }
@@ -149,10 +161,19 @@ fn table(path: &KeyPath, entries: Vec<Entry>, output: Output) -> Result<()> {
     Ok(listing.print(output, entries, |entry| entry_json(path, entry), cells)?)
 }
 
+/// The value as JSON, if it has arrays.
+fn converted(entry: &Entry) -> Option<Result<Vec<u8>, ArrayError>> {
+    (entry.mark == Some(Mark::Arrays)).then(|| payload::arrays_as_json(&entry.value))
+}
+
 fn entry_json(path: &KeyPath, entry: &Entry) -> Value {
     let time = humantime::format_rfc3339_millis(entry.time).to_string();
     let mut json = json!({ "bucket": path.bucket, "key": entry.key, "revision": entry.revision, "time": time });
-    match Payload::of(&entry.value) {
+    let lists = converted(entry).transpose().unwrap_or_else(|error| {
+        json["unreadable"] = error.to_string().into();
+        None
+    });
+    match Payload::of(lists.as_deref().unwrap_or(&entry.value[..])) {
         _ if entry.deleted => json["deleted"] = true.into(),
         Payload::Text(text) => json["value"] = text.into(),
         Payload::Bytes(base64) => json["value_b64"] = base64.into(),

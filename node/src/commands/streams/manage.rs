@@ -4,17 +4,18 @@ use std::time::Duration;
 
 use anyhow::Result;
 use serde_json::{Value, json};
-use sinew_client::Client;
 use sinew_client::streams::{
     ConsumerInfo, CopyDirection, OrderBy, Replicas, StreamConfig, StreamInfo, StreamKind, WhenFull,
 };
+use sinew_client::{Client, Reconnect};
 use sinew_node::{format_duration, format_size};
 use sinew_replica::serve::is_full;
 use sinew_wire::stream::{CopyHealth, Retention, StreamDetails, StreamRules};
 
-use super::session::{offer_stale, with_client};
+use super::session::{offer_stale, work_with};
 use super::{import, messages};
 use crate::cli::{Common, Full, StreamCommand, StreamSettings};
+use crate::commands::connect::{connect, connect_copier};
 use crate::commands::subscribe::stored::export;
 use crate::commands::table::Listing;
 use crate::exit::Code;
@@ -29,7 +30,11 @@ pub(crate) async fn run(command: StreamCommand, common: Common, output: Output) 
     if let StreamCommand::Import(flags) = &command {
         return import::run(flags, &common, output).await;
     }
-    with_client(&common, "sinew stream", async |client| match command {
+    let client = match command {
+        StreamCommand::Export { .. } => connect_copier(&common, "sinew stream").await?,
+        _ => connect(&common, "sinew stream", Reconnect::default()).await?,
+    };
+    work_with(client, &common, async |client| match command {
         StreamCommand::Import(_) => unreachable!("a dry run needs no node, so it is handled above"),
         StreamCommand::Create { name, topics, settings } => {
             let topics = if topics.is_empty() { vec![format!("{name}.>")] } else { topics };

@@ -19,7 +19,7 @@ use crate::trace;
 
 pub(crate) async fn run(command: QueueCommand, common: Common, output: Output) -> Result<Code> {
     let client = match command {
-        QueueCommand::Requeue { .. } => connect_copier(&common, "sinew queue").await?,
+        QueueCommand::Requeue { .. } | QueueCommand::Dead { .. } => connect_copier(&common, "sinew queue").await?,
         _ => connect(&common, "sinew queue", Reconnect::default()).await?,
     };
     work_with(client, &common, async |client| match command {

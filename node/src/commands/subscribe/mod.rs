@@ -11,7 +11,7 @@ use futures::{Stream, stream};
 use sinew_client::{Client, SubscribeError, Subscription, View};
 use tokio::time::{sleep, timeout};
 
-use self::print::{Item, Printer};
+use self::print::{Item, Printer, SKIPPED};
 use self::stored::Stored;
 use super::connect::{
     CLOSE_TIMEOUT, close_on_error, connect_watcher, ensure_responsive, report_events, settle, within,
@@ -33,7 +33,10 @@ pub(crate) async fn run(subscribe: Subscribe, common: Common, output: Output) ->
     if subscribe.replay.consumer.is_none() && order_by.is_some() {
         return Err(failure(Code::Usage, "--order-by needs --consumer"));
     }
-    let client = connect_watcher(&common, "sinew sub").await?;
+    // A consumer or a group must not take a message that it cannot print, so the node converts for them.
+    let is_shared = subscribe.replay.consumer.is_some() || subscribe.queue.is_some();
+    let reads_arrays = !is_shared && (subscribe.last || subscribe.replay.from.is_some());
+    let client = connect_watcher(&common, "sinew sub", reads_arrays).await?;
     tokio::spawn(report_events(client.events(), output));
     // Handle signals before subscribing: a script may send one as soon as it sees the subscription.
     let signals = Signals::listen()?;
@@ -74,7 +77,8 @@ async fn listen(
     if is_stale {
         output.say_always("stale: the node is cut off from its realm, or is catching up; check `sinew peers`");
     }
-    let ensure_current = |end: Option<End>| match end {
+    let ensure_current = |end: Option<End>, has_skipped: bool| match end {
+        None | Some(End::Over) if has_skipped && !subscribe.replay.stale => Err(partial(SKIPPED)),
         None | Some(End::Over) if is_stale && !subscribe.replay.stale => {
             Err(partial("the retained values may be out of date"))
         }
@@ -91,20 +95,21 @@ async fn listen(
         }
         end = &mut stopped => Some(end),
     };
+    let has_skipped = printer.has_skipped;
     if subscribe.queue.is_some() {
         // Unsubscribing, unlike closing, hands the unread messages to the other group members.
         drop(events);
     }
     if let Some(end) = end {
         let code = leave(client, end, printer).await?;
-        return ensure_current(Some(end)).map(|()| code);
+        return ensure_current(Some(end), has_skipped).map(|()| code);
     }
     // All messages have arrived. Close now, so that a slow reader of stdout does not hold up the node.
     let end = tokio::select! {
         (closed, written) = join(client.close(), printer.finish()) => {
             written?;
             closed?;
-            return ensure_current(None).map(|()| Code::Ok);
+            return ensure_current(None, has_skipped).map(|()| Code::Ok);
         }
         end = &mut stopped => end,
     };
@@ -161,7 +166,7 @@ async fn replay(
     };
 
     if end.is_none() {
-        stored.ensure_whole(client).await?;
+        stored.ensure_whole(client, printer.has_skipped).await?;
     }
     stored.close(&mut printer).await?;
     if let Some(end) = end {

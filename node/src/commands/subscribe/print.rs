@@ -9,14 +9,19 @@ use serde_json::json;
 use sinew_client::streams::StoredMessage;
 use sinew_client::{Event, Headers, Message, PeerId, Run, RunEvent, SubscribeError};
 use sinew_mqtt::names::to_mqtt;
+use sinew_wire::arrays;
 
 use super::csv;
 use crate::cli::{Field, Format, Subscribe};
-use crate::commands::payload::{Payload, headers};
+use crate::commands::payload::{MAX_JSON, Payload, headers};
 use crate::exit::{Code, failure};
+use crate::human;
 use crate::output::Output;
 use crate::stdout::{Stdout, is_appended};
 use crate::template::{Part, timestamp};
+
+/// Why a command fails after [`Printer::has_skipped`].
+pub(super) const SKIPPED: &str = "the output is incomplete, because JSON cannot hold the arrays of some messages";
 
 /// The output format of a message.
 #[derive(Debug)]
@@ -99,6 +104,8 @@ pub(super) struct Printer {
     left: Option<u64>,
     /// The value of `--count`.
     count: u64,
+    /// Whether a message was left out, because JSON cannot hold its arrays.
+    pub(super) has_skipped: bool,
 }
 
 impl Printer {
@@ -113,12 +120,28 @@ impl Printer {
         }
 
         let left = subscribe.count;
-        Self { out, output, style, mqtt_topics: subscribe.mqtt_topics, left, count: left.unwrap_or(0) }
+        Self {
+            out,
+            output,
+            style,
+            mqtt_topics: subscribe.mqtt_topics,
+            left,
+            count: left.unwrap_or(0),
+            has_skipped: false,
+        }
     }
 
     /// Prints all messages as JSON, whatever the flags say.
     pub(super) fn json(output: Output) -> Self {
-        Self { out: Stdout::new(), output, style: Style::Json, mqtt_topics: false, left: None, count: 0 }
+        Self {
+            out: Stdout::new(),
+            output,
+            style: Style::Json,
+            mqtt_topics: false,
+            left: None,
+            count: 0,
+            has_skipped: false,
+        }
     }
 
     /// Whether it is time to call [`Printer::finish`].
@@ -235,6 +258,24 @@ impl Printer {
     }
 
     fn message(&mut self, message: Fields<'_>) -> io::Result<()> {
+        if self.is_done() || !arrays::is_marked(message.headers.as_bytes()) {
+            return self.put(message);
+        }
+
+        match arrays::value_as_json(message.headers.as_bytes(), message.payload, MAX_JSON) {
+            Ok((encoded, json)) => {
+                self.put(Fields { headers: Headers::decode(&encoded).unwrap_or_default(), payload: &json, ..message })
+            }
+            Err(error) => {
+                self.has_skipped = true;
+                let (seq, topic) = (message.seq, human::clean(message.topic));
+                self.output.say_always(format_args!("cannot show message {seq} on {topic}: {error}"));
+                self.lagged(1)
+            }
+        }
+    }
+
+    fn put(&mut self, message: Fields<'_>) -> io::Result<()> {
         match &mut self.left {
             Some(0) => return Ok(()),
             Some(left) => *left -= 1,

@@ -11,7 +11,7 @@ use sinew_client::Client;
 use sinew_client::streams::{Confirmation, Delivery, ReadEvent, Reader, Start, StoredMessage, StreamError, Worker};
 use tokio::time::timeout;
 
-use super::print::Printer;
+use super::print::{Printer, SKIPPED};
 use crate::cli::{Subscribe, Until};
 use crate::commands::connect::CLOSE_TIMEOUT;
 use crate::commands::hints;
@@ -118,8 +118,11 @@ impl Stored {
     }
 
     /// Fails if what was printed is not all that was asked for.
-    pub(super) async fn ensure_whole(&mut self, client: &Client) -> Result<()> {
+    pub(super) async fn ensure_whole(&mut self, client: &Client, has_skipped: bool) -> Result<()> {
         let Some(Doubts { is_incomplete, lagging, .. }) = self.doubts.take() else { return Ok(()) };
+        if has_skipped {
+            return Err(partial(SKIPPED));
+        }
         if is_incomplete {
             return Err(partial("the output is incomplete, because some of these messages are no longer stored"));
         }
@@ -223,8 +226,9 @@ pub(crate) async fn export(client: &Client, name: String, start: Start, stale: b
     let doubts = (!stale).then_some(doubts);
     let mut stored =
         Stored { items, untaken: Vec::new(), is_paced: false, may_read_at_end: false, began_stale: false, doubts };
-    stored.print(&mut Printer::json(output)).await?;
-    stored.ensure_whole(client).await
+    let mut printer = Printer::json(output);
+    stored.print(&mut printer).await?;
+    stored.ensure_whole(client, printer.has_skipped).await
 }
 
 pub(crate) async fn print_json(message: &StoredMessage, output: Output) -> Result<()> {

@@ -57,7 +57,7 @@ pub(super) async fn get(store: &StoreClient, context: &Context, asked: Asked) ->
     }
     asked.parameters.refuse(&["from", "limit", "preview"], "it needs history")?;
 
-    let (value, is_copy) = store.get_with_incarnation(&topic).await?;
+    let (value, is_copy) = store.reading_arrays(true).get_with_incarnation(&topic).await?;
     let is_stale = is_copy && store.is_lagging(&asked.name).await;
     let Some((value, bucket)) = value else {
         let error = HttpError(StatusCode::NOT_FOUND, format!("{}/{} has no value", asked.name, asked.second));
@@ -68,6 +68,8 @@ pub(super) async fn get(store: &StoreClient, context: &Context, asked: Asked) ->
     if Conditions::of(asked.request.headers()).is_known(bucket, value.seq) {
         return Ok(marked(tagged(tag, StatusCode::NOT_MODIFIED), is_stale));
     }
+    let json = stored::converted(&value).map_err(|error| HttpError(StatusCode::NOT_ACCEPTABLE, error.to_string()))?;
+    let value = json.unwrap_or(value);
     let headers = Headers::decode(&value.headers).unwrap_or_default();
     Ok(marked(tagged(tag, message::response(headers, &value.payload, context)), is_stale))
 }
@@ -141,10 +143,12 @@ impl Write<'_> {
             Needs::Nothing => None,
             Needs::Revision(revision) => Some(revision),
             Needs::OtherBucket => return Err(AppendError::Replaced),
-            Needs::Current => match timed().get(&self.append.topic).await?.map_or(0, |value| value.seq) {
-                current if self.conditions.hold(bucket, current) => Some(current),
-                current => return Ok(Outcome::Unmet { current }),
-            },
+            Needs::Current => {
+                match timed().reading_arrays(true).get(&self.append.topic).await?.map_or(0, |value| value.seq) {
+                    current if self.conditions.hold(bucket, current) => Some(current),
+                    current => return Ok(Outcome::Unmet { current }),
+                }
+            }
         };
 
         let mut append = Append { if_revision, ..self.append.clone() };

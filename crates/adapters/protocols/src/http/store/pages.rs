@@ -5,6 +5,7 @@ use std::time::Duration;
 use axum::response::Response;
 use serde_json::{Value, json};
 use sinew_replica::serve::{Found, StoreClient, StoredMessage};
+use sinew_wire::arrays::ArrayError;
 use sinew_wire::stream::{Fetch, Latest, Rejection, Scope, Start, StreamInfo, check_position};
 use tokio::time::Instant;
 
@@ -36,7 +37,23 @@ impl Shape {
         Ok(Self { limit: parameters.limit()?, preview: parameters.preview()?, show })
     }
 
+    /// All JSON that is made of arrays counts for the size of the page, which bounds the work for one request.
     fn row(&self, message: &StoredMessage) -> Row {
+        match stored::converted(message) {
+            Ok(None) => self.unconverted_row(message),
+            Ok(Some(json)) => Row { bytes: json.headers.len() + json.payload.len(), ..self.unconverted_row(&json) },
+            Err(error) => {
+                let mut row = self.unconverted_row(message);
+                row.shown["unreadable"] = error.to_string().into();
+                if matches!(error, ArrayError::TooLarge { .. }) {
+                    row.bytes = PAGE_BYTES;
+                }
+                row
+            }
+        }
+    }
+
+    fn unconverted_row(&self, message: &StoredMessage) -> Row {
         let entry = message.entry();
         let bytes = entry.headers.len() + entry.payload.len().min(self.preview.unwrap_or(usize::MAX));
         Row { seq: message.seq, bytes, shown: (self.show)(message, self.preview) }
@@ -115,6 +132,7 @@ pub(super) async fn forwards(
     shape: Shape,
     keep: fn(&StoredMessage) -> bool,
 ) -> Result<(Rows, bool), Rejection> {
+    let store = store.reading_arrays(true);
     let mut has_gap = false;
     let (mut rows, mut bytes, deadline) = (Vec::new(), 0, Instant::now() + SEARCH_TIME);
     // One more than the limit tells where the next page starts.
@@ -151,6 +169,7 @@ pub(super) async fn backwards(
     shape: Shape,
     amend: impl Fn(&mut StoredMessage) + Send,
 ) -> Result<Rows, Rejection> {
+    let store = store.reading_arrays(true);
     let Fetch { stream, stream_id, topics, filtered, from: first, live_after: last, .. } = fetch.clone();
     let scope = Scope { stream, stream_id, topics, filtered };
     let mut latest = Latest { scope, through: before.saturating_sub(1).min(last), max: 0, stale };

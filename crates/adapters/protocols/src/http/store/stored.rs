@@ -4,11 +4,22 @@ use serde_json::{Value, json};
 use sinew_observe::wall_clock_ms;
 use sinew_replica::serve::StoredMessage;
 use sinew_survey::shown;
-use sinew_wire::Headers;
+use sinew_wire::arrays::{self, ArrayError};
 use sinew_wire::entry::Entry;
 use sinew_wire::stream::{ATTEMPTS_HEADER, ERROR_HEADER};
+use sinew_wire::{Headers, MAX_STORED_PAYLOAD};
 
 use crate::json::{Payload, time};
+
+/// The message with lists in place of its arrays. `None` if it has no arrays.
+pub(super) fn converted(stored: &StoredMessage) -> Result<Option<StoredMessage>, ArrayError> {
+    if !arrays::is_marked(&stored.headers) {
+        return Ok(None);
+    }
+
+    let (headers, payload) = arrays::value_as_json(&stored.headers, &stored.payload, MAX_STORED_PAYLOAD)?;
+    Ok(Some(StoredMessage { headers: headers.freeze(), payload: payload.into(), ..stored.clone() }))
+}
 
 /// As `sinew sub --from --json` prints it. `size` is that of the whole payload.
 pub(super) fn as_message(stored: &StoredMessage, preview: Option<usize>) -> Value {
