@@ -67,7 +67,8 @@ fn a_phone_behind_a_nat_uses_60_megabytes_a_day() {
 
         let mut realm = idle(plan);
         realm.wait(240);
-        check_bytes(&mut realm, 900, 1..5, 60);
+        // The phone's traffic depends on which packets are lost. A quarter of an hour gives from 45 to 64 MB a day.
+        check_bytes(&mut realm, 3_600, 1..5, 60);
         check_crash(&mut realm, &[1], CRASH_KNOWN);
     });
 }
