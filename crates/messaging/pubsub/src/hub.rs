@@ -65,6 +65,11 @@ pub(crate) struct Hub {
     pub(crate) nodes: RwLock<HashMap<u64, Arc<Remote>>>,
     /// A node was removed, and cached routes may still lead to it.
     pub(crate) has_removed_nodes: AtomicBool,
+    /// The subscriptions that have ended since the routes were last rebuilt for that reason.
+    pub(crate) ended_subscriptions: AtomicUsize,
+    /// Whether the task that rebuilds the routes for that reason is running.
+    pub(crate) is_releasing: AtomicBool,
+    pub(crate) route_totals: Arc<RouteTotals>,
     pub(crate) inboxes: InboxOwners,
     pub(crate) upstream: Upstream,
     pub(crate) followers: Followers,
@@ -170,6 +175,9 @@ impl PubSub {
             next_queue: AtomicU64::new(0),
             nodes: RwLock::default(),
             has_removed_nodes: AtomicBool::new(false),
+            ended_subscriptions: AtomicUsize::new(0),
+            is_releasing: AtomicBool::new(false),
+            route_totals: routes,
             inboxes: InboxOwners::default(),
             upstream: Upstream::default(),
             followers: Followers::default(),

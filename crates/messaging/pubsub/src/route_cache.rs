@@ -69,6 +69,11 @@ impl RouteTotals {
             targets: AtomicUsize::new(0),
         }
     }
+
+    /// The number of cached routes.
+    pub(crate) fn routes(&self) -> usize {
+        self.routes.load(Ordering::Relaxed)
+    }
 }
 
 impl RouteCache {

@@ -318,6 +318,10 @@ impl PubSub {
         for shard in self.0.shards_of(subscription.pattern()) {
             shard.remove(subscription);
         }
+        // The routes to an inbox are not cached.
+        if subscription.kind() == Kind::Topics {
+            self.release_ended_subscription();
+        }
         self.release_inbox(subscription);
         if subscription.group().is_some() {
             self.0.group_members.lock().remove(&member_key(&subscription.client, subscription.key));

@@ -1,5 +1,6 @@
 //! Delivery on one node: routes, order, queue groups, retained values, ids, time to live.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::support::{Options, Seen, Service};
@@ -254,6 +255,28 @@ async fn fewer_topics_are_remembered_when_each_has_many_subscribers() {
         publisher.publish(topic, &["heard"]);
     }
     assert_eq!(remembered(), ["d", "c"], "ten topics have room for 2,560 targets");
+}
+
+#[tokio::test]
+async fn the_route_of_a_quiet_topic_lets_go_of_ended_subscriptions() {
+    let service = service();
+    let screen = service.client(1);
+    let subscription = screen.subscribe(1, "orders.>");
+    service.client(2).publish("orders.1", &["pen"]);
+    assert_eq!(screen.payloads(1), ["pen"]);
+
+    service.hub.end(&subscription);
+    screen.read();
+    let ended = Arc::downgrade(&subscription);
+    drop((subscription, screen));
+
+    for instance in 3..1_500 {
+        service.hub.end(&service.client(instance).subscribe(1, "orders.>"));
+        tokio::task::yield_now().await;
+    }
+
+    assert_eq!(ended.strong_count(), 0);
+    assert_eq!(service.hub.topics().iter().map(|topic| topic.published).collect::<Vec<_>>(), [1]);
 }
 
 /// This holds for any number of shards, even if all topics fall into one.
