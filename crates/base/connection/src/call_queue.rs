@@ -62,6 +62,8 @@ struct State {
     stuck: bool,
     closed: bool,
     guard: Option<Guard>,
+    /// The queued bytes up to the end of the last request that the guard must hold back. 0 if there is none.
+    guarded_bytes: usize,
     /// Frames and credit that did not fit into the queue. Adding to the backlog need not wake the writer: there is a
     /// backlog only while the queue has frames, so the writer already has work.
     backlog: Backlog,
@@ -160,19 +162,26 @@ impl CallQueue {
     /// # Errors
     /// The queue is full or closed, and `head` was not called.
     pub fn push<'a>(&self, head: impl FnOnce(&mut BytesMut), body: impl Into<Body<'a>>) -> Result<(), CallQueueError> {
-        self.send(None, head, body.into())
+        self.send(None, false, head, body.into())
     }
 
     /// Sends a request, using `body` instead of `request.body`. Fails like [`CallQueue::send_data`].
     pub fn send_request(&self, request: &Request<'_>, body: Body<'_>) -> Result<(), CallQueueError> {
         let len = body.as_slice().len();
-        self.send(Some((request.call, true)), |out| request.encode_head(len, out), body)
+        self.send(Some((request.call, true)), true, |out| request.encode_head(len, out), body)
+    }
+
+    /// As [`CallQueue::send_request`], for a call that is retried even if it may have been executed. The
+    /// [guard](CallQueue::guard) lets such a request pass, unless it has had to wait in the backlog or for a new link.
+    pub fn send_repeatable(&self, request: &Request<'_>, body: Body<'_>) -> Result<(), CallQueueError> {
+        let len = body.as_slice().len();
+        self.send(Some((request.call, true)), false, |out| request.encode_head(len, out), body)
     }
 
     /// Sends a reply, after any data of the same call. Fails like [`CallQueue::send_data`].
     pub fn send_reply(&self, reply: &Reply<'_>) -> Result<(), CallQueueError> {
         let head = |out: &mut BytesMut| reply.encode_head(reply.body.len(), out);
-        self.send(Some((reply.call, false)), head, reply.body.into())
+        self.send(Some((reply.call, false)), false, head, reply.body.into())
     }
 
     /// Sends a data frame, using `body` instead of `data.body`. `ours` says whether this side opened the call.
@@ -215,6 +224,7 @@ impl CallQueue {
     fn send(
         &self,
         call: Option<CallKey>,
+        is_guarded: bool,
         head: impl FnOnce(&mut BytesMut),
         body: Body<'_>,
     ) -> Result<(), CallQueueError> {
@@ -231,6 +241,7 @@ impl CallQueue {
 
         state.has_bulk |= is_bulk;
         let first = state.append(head, body);
+        state.guard_last_if(is_guarded);
         drop(state);
         self.wake_if(first);
         Ok(())
@@ -276,9 +287,11 @@ impl CallQueue {
         self.state.lock().stuck
     }
 
-    /// Holds frames back whenever the peer has been silent for longer than `after`, until it is
-    /// [heard](CallQueue::heard) again. If the peer is dead, the unwritten requests are then known not to have been
-    /// executed.
+    /// Holds [requests](CallQueue::send_request) back whenever the peer has been silent for longer than `after`, until
+    /// it is [heard](CallQueue::heard) again. If the peer is dead, the unwritten requests are then known not to have
+    /// been executed.
+    ///
+    /// Other frames wait only while such a request is queued, so that data and cancels stay behind their request.
     pub fn guard(&self, after: Duration) {
         let guard = Guard { after, heard: clock::now(), held: false };
         self.state.lock().guard = Some(guard);
@@ -330,6 +343,7 @@ impl CallQueue {
             chunks.push(block);
         }
         state.bytes -= taken;
+        state.guarded_bytes = state.guarded_bytes.saturating_sub(taken);
         if let Some(written) = &mut state.written {
             written.extend(&chunks[first..]);
         }
@@ -394,12 +408,15 @@ impl CallQueue {
 impl State {
     /// Whether the guard holds the queued frames back.
     fn is_held(&mut self) -> bool {
-        match &mut self.guard {
-            Some(guard) if self.bytes > 0 => {
-                guard.held |= clock::since(guard.heard) > guard.after;
-                guard.held
-            }
-            _ => false,
+        let Some(guard) = &mut self.guard else { return false };
+        guard.held = self.guarded_bytes > 0 && (guard.held || clock::since(guard.heard) > guard.after);
+        guard.held
+    }
+
+    /// Makes the guard apply until the frame that was appended last is written.
+    const fn guard_last_if(&mut self, is_guarded: bool) {
+        if is_guarded {
+            self.guarded_bytes = self.bytes;
         }
     }
 
@@ -454,4 +471,4 @@ fn requests<'a>(chunks: impl Iterator<Item = &'a [u8]>) -> Vec<u64> {
 const UNLIMITED: FrameLimits = FrameLimits { control: usize::MAX, run: usize::MAX, call: usize::MAX, imports: false };
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -8,7 +8,8 @@ use sinew_link::{LinkReader, Probe};
 use crate::call_queue::CallQueue;
 
 /// Bounds on the guard time, which is four times the round-trip time. Once a peer has sent no frame for that long,
-/// calls to it are held back until it answers a ping or sends another frame. This delays them by about one round trip.
+/// requests that cannot be repeated are held back until it answers a ping or sends another frame. This delays them by
+/// about one round trip.
 const MIN_GUARD: Duration = Duration::from_millis(3);
 const MAX_GUARD: Duration = Duration::from_secs(1);
 
@@ -39,8 +40,8 @@ impl Liveness {
         }
     }
 
-    /// Holds back `calls` whenever the peer has been silent for `after`. If it turns out to be dead, those calls were
-    /// certainly not executed and can be retried elsewhere.
+    /// [Holds back](CallQueue::guard) the requests in `calls` whenever the peer has been silent for `after`. If it turns
+    /// out to be dead, those calls were certainly not executed and can be retried elsewhere.
     pub fn guard(&mut self, calls: &Arc<CallQueue>, after: Duration) {
         calls.guard(after);
         self.guarded = Some(Arc::clone(calls));

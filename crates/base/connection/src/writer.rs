@@ -192,7 +192,7 @@ mod tests {
         let calls = CallQueue::new(1 << 10);
         // With a guard of zero, the writer always finds that the peer has been silent for too long.
         calls.guard(Duration::ZERO);
-        calls.push_always(|out| sinew_wire::call::encode_cancel(1, out));
+        calls.send_request(&crate::call_queue::tests::request(1), Bytes::new().into()).expect("has room");
         let (tell, mut told) = mpsc::channel(10);
         let tell = move |wrote| tell.try_send(wrote).expect("has room");
         tokio::spawn(super::write(link, Arc::default(), Arc::clone(&calls), tell));

@@ -30,7 +30,7 @@ impl CallQueue {
         for frame in frames {
             // A call that has timed out or failed over meanwhile must not start this late.
             if !matches!(decode(&frame), Some(CallFrame::Request(request)) if cancelled.contains(&request.call)) {
-                state.append(|_| {}, Body::Shared(frame));
+                state.put_back(frame);
             }
         }
         Ok(())
@@ -75,7 +75,7 @@ impl CallQueue {
         for frame in state.take_frames(VecDeque::new()) {
             match recallable(&frame) {
                 Some(call) => recalled.push(call),
-                None => _ = state.append(|_| {}, Body::Shared(frame)),
+                None => state.put_back(frame),
             }
         }
 
@@ -83,16 +83,25 @@ impl CallQueue {
         for call in &recalled {
             state.backlog.remove((*call, true));
         }
-        self.wake_if(!state.backlog.is_empty());
+        // The remaining frames may have waited only for the recalled requests.
+        self.wake_if(!state.backlog.is_empty() || (state.bytes > 0 && state.guarded_bytes == 0));
         recalled
     }
 }
 
 impl State {
+    /// Queues one of the frames from [`Self::take_frames`] again.
+    fn put_back(&mut self, frame: Bytes) {
+        let is_request = matches!(decode(&frame), Some(CallFrame::Request(_)));
+        self.append(|_| {}, Body::Shared(frame));
+        self.guard_last_if(is_request);
+    }
+
     /// Empties the queue, and returns the single frames of `earlier` and of the queue.
     fn take_frames(&mut self, earlier: VecDeque<Bytes>) -> Vec<Bytes> {
         self.seal(true);
         self.bytes = 0;
+        self.guarded_bytes = 0;
 
         let mut frames = Vec::new();
         let mut rest = BytesMut::new();

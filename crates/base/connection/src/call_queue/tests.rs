@@ -72,7 +72,7 @@ proptest! {
     }
 }
 
-fn request(call: u64) -> Request<'static> {
+pub(crate) fn request(call: u64) -> Request<'static> {
     Request {
         call,
         flags: Flags::default(),
@@ -186,6 +186,7 @@ fn closing_returns_the_unwritten_requests() {
         ask(&queue, call, len);
         push(&queue, 100 + call, len, true).expect("has room");
     }
+    queue.send_request(&request(8), Body::Lent(&[])).expect("has room");
     queue.guard(Duration::ZERO);
     std::thread::sleep(Duration::from_millis(1));
     assert!(!queue.is_held(), "the guard holds nothing until `collect` is called");
@@ -194,8 +195,55 @@ fn closing_returns_the_unwritten_requests() {
     queue.heard(clock::now() + Duration::from_secs(60));
     assert!(!queue.is_held());
     assert!(queue.collect(&mut Vec::new(), 1) > 0);
-    assert_eq!(queue.close(), [5, 6, 7], "requests 3 and 4 were collected together");
+    assert_eq!(queue.close(), [5, 6, 7, 8], "requests 3 and 4 were collected together");
     assert!(queue.close().is_empty());
+}
+
+/// A queue whose peer has been silent for too long.
+fn guarded_queue() -> Arc<CallQueue> {
+    let queue = CallQueue::new(1 << 20);
+    queue.guard(Duration::ZERO);
+    let heard = clock::now();
+    while clock::since(heard).is_zero() {
+        std::hint::spin_loop();
+    }
+    queue
+}
+
+#[test]
+fn replies_and_repeatable_requests_do_not_wait_for_a_silent_peer() {
+    let queue = guarded_queue();
+    queue.send_reply(&Reply::failure(1, sinew_wire::call::Status::Ok, "")).expect("has room");
+    queue.send_repeatable(&request(2), Body::Lent(&[])).expect("has room");
+    push(&queue, 2, 10, false).expect("has room");
+
+    assert!(queue.collect(&mut Vec::new(), usize::MAX) > 0);
+    assert_eq!((queue.bytes(), queue.is_held()), (0, false));
+}
+
+#[test]
+fn other_frames_wait_only_while_a_guarded_request_is_queued() {
+    let queue = guarded_queue();
+    queue.send_request(&request(1), Body::Lent(&[])).expect("has room");
+    queue.push_always(|out| sinew_wire::call::encode_cancel(1, out));
+    assert_eq!(queue.collect(&mut Vec::new(), usize::MAX), 0);
+    assert!(queue.is_held());
+
+    assert_eq!(queue.recall(), [1]);
+    assert!(queue.collect(&mut Vec::new(), usize::MAX) > 0);
+    assert!(!queue.is_held());
+}
+
+#[test]
+fn a_request_from_the_backlog_is_guarded() {
+    let queue = guarded_queue();
+    queue.allow_backlog(Arc::new(Budget::new(1 << 20)), 1 << 20);
+    push(&queue, 1, 1 << 20, true).expect("any frame fits into an empty queue");
+    queue.send_request(&request(2), Body::Lent(&[])).expect("the backlog has room");
+
+    assert!(queue.collect(&mut Vec::new(), usize::MAX) > 0);
+    assert_eq!(queue.collect(&mut Vec::new(), usize::MAX), 0);
+    assert_eq!(queue.close(), [2]);
 }
 
 #[test]

@@ -75,6 +75,7 @@ impl State {
     fn append_deferred(&mut self, call: CallKey, head: Head, body: Bytes) {
         let len = body.len();
         self.has_bulk |= len > INLINE || matches!(head, Head::Data(_));
+        let is_request = call.1 && matches!(head, Head::Encoded(_));
 
         match head {
             Head::Encoded(head) => self.append(|out| out.extend_from_slice(&head), body.into()),
@@ -83,6 +84,7 @@ impl State {
                 self.append(|out| data.encode_head(len, out), body.into())
             }
         };
+        self.guard_last_if(is_request);
     }
 }
 

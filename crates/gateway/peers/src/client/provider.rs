@@ -16,8 +16,8 @@ const QUIET: Duration = Duration::from_millis(400);
 
 /// Checks a client while it has calls to answer, because callers need to fail over within milliseconds.
 ///
-/// A provider that has been idle is pinged before it gets the next call. That costs one round trip, and if the provider
-/// is dead, the call was certainly not executed. Clients without open calls are not checked.
+/// A provider that has been idle is pinged before it gets a call that this node could not repeat. That costs one round
+/// trip, and if the provider is dead, the call was certainly not executed. Clients without open calls are not checked.
 pub(crate) struct ProviderCheck {
     trigger: Arc<Trigger>,
     calls: Arc<CallQueue>,
@@ -196,6 +196,10 @@ impl ProviderCheck {
 
 #[cfg(test)]
 mod tests {
+    use sinew_connection::Body;
+    use sinew_wire::call::{Flags, Request, Strategy};
+    use sinew_wire::{Headers, PeerId};
+
     use super::*;
 
     const LIMIT: Duration = Duration::from_secs(2);
@@ -289,7 +293,24 @@ mod tests {
         provider.liveness.guard(&calls, Duration::ZERO);
         let heard = Instant::now();
         tokio::time::sleep(Duration::from_millis(1)).await;
-        calls.push_always(|out| out.extend_from_slice(b"x"));
+        let request = Request {
+            call: 1,
+            flags: Flags::default(),
+            strategy: Strategy::default(),
+            hides_failures: false,
+            inquiry: None,
+            priority: 0,
+            target: 0,
+            caller: PeerId::from_public_key([0; 32]),
+            deadline_ms: 0,
+            window: 0,
+            answers: 0,
+            name: "work",
+            key: &[],
+            headers: Headers::default(),
+            body: &[],
+        };
+        calls.send_request(&request, Body::Lent(&[])).expect("has room");
         assert_eq!(calls.collect(&mut Vec::new(), 1), 0);
         trigger.note(Wrote::Held);
         provider.due().await;
@@ -298,6 +319,6 @@ mod tests {
         assert_eq!(provider.check(|| 1, heard, now), Verdict::Fine);
         provider.received(now + Duration::from_secs(60));
         assert_eq!(provider.check(|| 1, now + Duration::from_millis(1), now + Duration::from_millis(2)), Verdict::Fine);
-        assert_eq!(calls.collect(&mut Vec::new(), 1), 1);
+        assert!(calls.collect(&mut Vec::new(), 1) > 0);
     }
 }

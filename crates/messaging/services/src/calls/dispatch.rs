@@ -40,9 +40,13 @@ impl Router {
     /// Returns `false` if the request was not sent and the provider's slot is still unused.
     fn dispatch(self: &Arc<Self>, attempt: Attempt, stage: Stage, link: &Arc<CallLink>, now: Instant) -> bool {
         // The cleanup after a link looks for its calls only if it counts some, so it counts this one under the lock.
-        let dispatch = self.table.with(attempt, |call| call.on_dispatch(stage, now).inspect(|_| link.begun()));
-        let Some(Some(dispatch)) = dispatch else { return false };
-        let Err(error) = self.write(link, dispatch) else {
+        let dispatch = self.table.with(attempt, |call| {
+            let dispatch = call.on_dispatch(stage, now)?;
+            link.begun();
+            Some((dispatch, call.may_retry(Status::Unknown, self.config.attempts, now)))
+        });
+        let Some(Some((dispatch, is_repeatable))) = dispatch else { return false };
+        let Err(error) = self.write(link, dispatch, is_repeatable) else {
             self.after_dispatch(attempt, link, now);
             return true;
         };
@@ -114,7 +118,9 @@ impl Router {
         self.end_attempt(attempt, None, Cause::Lost, &reply, now);
     }
 
-    fn write(&self, link: &CallLink, Dispatch { head, frame, login, tell_started }: Dispatch) -> Result<(), Unwritten> {
+    /// A request `is_repeatable` if this node retries the call even though the request may have been executed.
+    fn write(&self, link: &CallLink, dispatch: Dispatch, is_repeatable: bool) -> Result<(), Unwritten> {
+        let Dispatch { head, frame, login, tell_started } = dispatch;
         if let Some((node, call)) = tell_started {
             node.queue.push_always(|out| Notice::Started { call }.encode(out));
         }
@@ -124,14 +130,22 @@ impl Router {
         };
         let request = Request { name, key: &login, headers, body, ..head };
 
+        let send = |request: &Request<'_>, body: Body<'_>| {
+            if is_repeatable {
+                link.queue.send_repeatable(request, body)
+            } else {
+                link.queue.send_request(request, body)
+            }
+        };
+
         let sent = if arrays::is_marked(headers.as_bytes()) && !link.reads_arrays() {
             let (flags, headers, json) = self.request_as_json(link, &request).map_err(Unwritten::Argument)?;
             let headers = Headers::decode(&headers).unwrap_or_default();
-            link.queue.send_request(&Request { flags, headers, ..request }, json.into())
+            send(&Request { flags, headers, ..request }, json.into())
         } else if body.len() <= SMALL {
-            link.queue.send_request(&request, Body::Lent(body))
+            send(&request, Body::Lent(body))
         } else {
-            link.queue.send_request(&request, Body::Shared(frame.slice_ref(body)))
+            send(&request, Body::Shared(frame.slice_ref(body)))
         };
         sent.map_err(Unwritten::Queue)
     }
