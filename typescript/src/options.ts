@@ -108,6 +108,11 @@ export const NO_WEBSOCKET =
 
 const LOOPBACK = /^(localhost|.+\.localhost|127(\.\d+){3}|\[::1\])$/;
 
+/** @internal Whether the traffic to a server crosses a network without encryption. */
+export function isExposed({ protocol, hostname }: URL): boolean {
+  return protocol === 'ws:' && !LOOPBACK.test(hostname);
+}
+
 /** @internal Checks the options, and fills in the defaults. */
 export function configure(options: ConnectOptions) {
   if (typeof options !== 'object' || options instanceof URL || Array.isArray(options)) {
@@ -124,7 +129,7 @@ export function configure(options: ConnectOptions) {
   if (servers.length === 0) throw invalid('the list of servers is empty');
 
   const secret = secretOf(options);
-  const exposed = servers.find(({ protocol, hostname }) => protocol === 'ws:' && !LOOPBACK.test(hostname));
+  const exposed = servers.find(isExposed);
   if (secret && exposed && !options.plain) {
     throw invalid(`${exposed.href} is not encrypted: use wss:// for a password or token, or set plain: true`);
   }

@@ -44,6 +44,32 @@ test('servers are read as people type them', async () => {
   }
 });
 
+test('the class of ws gets a zero mask, but only on loopback and over TLS', async () => {
+  for (const [servers, isWs, expected] of [
+    ['ws://127.0.0.1', true, [0, 0, 0, 0]],
+    ['wss://node.invalid', true, [0, 0, 0, 0]],
+    ['ws://node.invalid', true, undefined],
+    ['ws://127.0.0.1', false, undefined],
+  ]) {
+    const dialled = latch();
+    class WebSocket {
+      constructor(_url, _protocol, options) {
+        dialled.resolve(options);
+        throw new Error('not dialled');
+      }
+    }
+    if (isWs) WebSocket.prototype.terminate = () => {};
+
+    const client = connect({ WebSocket, servers });
+    const options = await dialled;
+    await client.close();
+
+    const mask = [1, 2, 3, 4];
+    options?.generateMask(mask);
+    assert.deepEqual(options && mask, expected, servers);
+  }
+});
+
 test('a callback, an unknown option and a missing client are named', async (t) => {
   const client = open(t, node);
   for (const [mistake, message] of [

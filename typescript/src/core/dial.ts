@@ -2,7 +2,7 @@
 
 import { arrayCodec } from '../encode.js';
 import { invalid, messageOf, refused, SinewError } from '../errors.js';
-import type { Config, Secret } from '../options.js';
+import { type Config, isExposed, type Secret, type WebSocketLike } from '../options.js';
 import { checkSize } from '../payload.js';
 import { utf8 } from '../wire/bytes.js';
 import { type ControlOf, FEATURES, LOGIN_FEATURES, PROTOCOL_VERSION, RELEASE_020 } from '../wire/control.js';
@@ -51,6 +51,21 @@ export async function currentLogin({ user, source }: Secret): Promise<Login> {
   return { user, secret: user === undefined ? secret.trim() : secret };
 }
 
+/** The class of the package `ws`, which takes options. */
+type WsConstructor = new (url: string, protocol: string, options: object) => WebSocketLike;
+
+/**
+ * The package `ws` masks each byte in JavaScript, unless the mask is zero. A random mask protects caching proxies, which
+ * see no frame on loopback or inside TLS.
+ */
+function openSocket({ WebSocket }: Config, server: string): WebSocketLike {
+  // Other classes, such as that of React Native, give a third argument another meaning.
+  const isWs = (WebSocket.prototype as Partial<WebSocketLike> | undefined)?.terminate !== undefined;
+  if (!isWs || isExposed(new URL(server))) return new WebSocket(server, SUBPROTOCOL);
+
+  return new (WebSocket as WsConstructor)(server, SUBPROTOCOL, { generateMask: (mask: Uint8Array) => mask.fill(0) });
+}
+
 export function dial(
   config: Config,
   server: string,
@@ -58,7 +73,7 @@ export function dial(
   login: Login | undefined,
   events: DialEvents,
 ): Link {
-  const socket = new config.WebSocket(server, SUBPROTOCOL);
+  const socket = openSocket(config, server);
   const link = new Link(socket, config.codec);
   let isOpen = false;
   let id = '';
