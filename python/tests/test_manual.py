@@ -25,6 +25,8 @@ PAGES_WITH_PROGRAMS = [
     "docs/guides/queues.md",
     "docs/start/python-tutorial.md",
 ]
+if (MANUAL / "docs/guides/connect.md").exists():  # The last release's manual lacks this page.
+    PAGES_WITH_PROGRAMS.append("docs/guides/connect.md")
 
 
 def is_run(page, text):
