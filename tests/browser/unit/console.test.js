@@ -59,6 +59,16 @@ test('a missing node is listed once, and a cut-off node says so', () => {
   assert.deepEqual(memberAlarms(frame, mesh).map(({ key }) => key), ['cut off', 'missing']);
 });
 
+test('a missing node is not lost again until it has been back', () => {
+  const mesh = { missing: [{ node: 'a', name: null }], cut_off: false };
+  let frame;
+  const shown = (state) => {
+    frame = withMissing({ nodes: state ? [{ node: 'a', state }] : [] }, mesh, frame);
+    return frame.nodes.map((node) => (node.missing ? 'missing' : node.state)).join();
+  };
+  assert.deepEqual(['lost', null, 'lost', 'lost', null, 'up', 'lost'].map(shown), ['lost', 'missing', 'missing', 'missing', 'missing', 'up', 'lost']);
+});
+
 test('an action is offered if the login may do it for some name', (context) => {
   context.after(() => (me.allowed = null));
   const offers = (publish) => ((me.allowed = { publish }), [maySome('publish'), maySome('publish', '$kv.b')]);

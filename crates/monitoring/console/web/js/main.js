@@ -84,7 +84,7 @@ function repaint() {
 
 function take(received) {
   const mesh = site.mesh(received);
-  const next = withMissing(received, mesh);
+  const next = withMissing(received, mesh, frame);
   frame = next;
   doubt = mesh ? null : 'Whether a node is missing is not known. "sinew check" names missing nodes.';
   updateNames(next.nodes ?? []);

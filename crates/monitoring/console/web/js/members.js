@@ -15,9 +15,16 @@ const MAX_NAMES = 10;
 /** A node without the figures that describe the present. @param {any} row */
 const silent = ({ node, name, region, state, totals, dropped }) => ({ node, name, region, state, totals, dropped });
 
-/** Adds the missing nodes to a frame, and takes the last figures from the lost ones. @param {any} frame @param {Mesh} [mesh] */
-export function withMissing(frame, mesh) {
-  const nodes = (frame.nodes ?? []).map((node) => (node.state === 'lost' ? { ...silent(node), heard_ms: node.heard_ms } : node));
+/**
+ * Adds the missing nodes to a frame, and takes the last figures from the lost ones.
+ * @param {any} frame @param {Mesh} [mesh] @param {any} [before] the result for the previous frame
+ */
+export function withMissing(frame, mesh, before) {
+  // A frame lists a lost node for a minute after its last report, and then again until a minute after it was declared
+  // dead. The second listing is no news.
+  const wasMissing = new Set(before?.nodes.filter((node) => node.missing).map(({ node }) => node));
+  const news = (frame.nodes ?? []).filter(({ node, state }) => state !== 'lost' || !wasMissing.has(node));
+  const nodes = news.map((node) => (node.state === 'lost' ? { ...silent(node), heard_ms: node.heard_ms } : node));
   const listed = new Set(nodes.map(({ node }) => node));
   const missing = (mesh?.missing ?? []).filter(({ node }) => !listed.has(node));
   return { ...frame, nodes: [...nodes, ...missing.map((node) => ({ ...node, state: 'lost', missing: true }))] };
