@@ -81,6 +81,7 @@ export async function leaving({ page, mesh, ids }) {
     await page.waitForTimeout(50);
   }
   assert.deepEqual([...states], ['leaving', 'gone'], 'never lost');
+  await page.getByText(/Node host-4 left at/).waitFor();
   return `gone ${((performance.now() - begin) / 1000).toFixed(1)} s after it said so`;
 }
 

@@ -8,7 +8,7 @@ import { indented } from '../../../crates/monitoring/console/web/js/console/payl
 import { tickLabel } from '../../../crates/monitoring/console/web/js/console/plot.js';
 import { providerState } from '../../../crates/monitoring/console/web/js/console/services.js';
 import { nearlyMatches } from '../../../crates/monitoring/console/web/js/console/topic.js';
-import { memberAlarms, withMissing } from '../../../crates/monitoring/console/web/js/members.js';
+import { memberAlarms, watchDepartures, withMissing } from '../../../crates/monitoring/console/web/js/members.js';
 import { watchProblems } from '../../../crates/monitoring/console/web/js/problems.js';
 
 test('indented JSON keeps its numbers and strings', () => {
@@ -67,6 +67,16 @@ test('a missing node is not lost again until it has been back', () => {
     return frame.nodes.map((node) => (node.missing ? 'missing' : node.state)).join();
   };
   assert.deepEqual(['lost', null, 'lost', 'lost', null, 'up', 'lost'].map(shown), ['lost', 'missing', 'missing', 'missing', 'missing', 'up', 'lost']);
+});
+
+test('a node that has left is named for ten minutes, or until it is back', () => {
+  const departures = watchDepartures();
+  const at = (seconds, state) => departures({ time_ms: seconds * 1000, nodes: state ? [{ node: 'a', name: 'edge', state }] : [] });
+  assert.deepEqual([at(0, 'up'), at(1, 'leaving')], ['', '']);
+  for (const seconds of [2, 600]) assert.match(at(seconds), /^Node edge left at \d\d:\d\d:\d\d\.$/);
+  assert.equal(at(602), '');
+
+  for (const state of ['up', 'lost']) assert.deepEqual([at(700, 'leaving'), at(701, state), at(702)], ['', '', ''], state);
 });
 
 test('an action is offered if the login may do it for some name', (context) => {

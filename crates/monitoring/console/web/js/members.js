@@ -1,6 +1,6 @@
 // What is known about the realm's nodes: which ones are missing, and whose figures are no longer current.
 
-import { count } from './format.js';
+import { count, short, time } from './format.js';
 import { nameOf } from './names.js';
 
 /**
@@ -11,6 +11,9 @@ import { nameOf } from './names.js';
 
 /** More would not fit into an alarm. */
 const MAX_NAMES = 10;
+
+/** How long the page says that a node has left. */
+const LEFT_MS = 10 * 60_000;
 
 /** A node without the figures that describe the present. @param {any} row */
 const silent = ({ node, name, region, state, totals, dropped }) => ({ node, name, region, state, totals, dropped });
@@ -43,4 +46,23 @@ export function memberAlarms(frame, mesh) {
     missing: names.length > 0 && `${who} missing. If a node is gone for good, run "sinew forget NODE"`,
   };
   return Object.entries(texts).flatMap(([key, text]) => (text ? [{ key, level: 'warning', text, href: '#/nodes' }] : []));
+}
+
+/**
+ * Frames drop a node 2 s after it has stopped in good order, which is too soon for a person to notice.
+ * @returns {(frame: any) => string} a function that takes each frame from `withMissing`, and says which nodes have left lately
+ */
+export function watchDepartures() {
+  const leavers = new Map();
+  return ({ nodes, time_ms: now }) => {
+    for (const { node, name, state } of nodes) {
+      leavers.delete(node);
+      if (state === 'leaving') leavers.set(node, { name: name ?? short(node), at: now });
+    }
+    for (const [node, { at }] of leavers) if (now - at > LEFT_MS) leavers.delete(node);
+
+    const left = [...leavers.values()].filter(({ at }) => at !== now);
+    const latest = left.slice(-MAX_NAMES).map(({ name, at }) => `Node ${name} left at ${time(at).slice(0, 8)}.`);
+    return latest.join(' ') + (left.length > MAX_NAMES ? ` ${count(left.length - MAX_NAMES)} more left earlier.` : '');
+  };
 }
