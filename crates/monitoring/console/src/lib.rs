@@ -64,6 +64,7 @@ pub static FILES: &[File] = &files![
     SCRIPT "js/console/api.js",
     SCRIPT "js/console/backlog.js",
     SCRIPT "js/console/buckets.js",
+    SCRIPT "js/console/call.js",
     SCRIPT "js/console/clients.js",
     SCRIPT "js/console/dead.js",
     SCRIPT "js/console/jobs.js",
