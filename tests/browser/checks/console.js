@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
-import { announce, presence, retained, serve } from 'sinew';
+import { AppError, announce, presence, retained, serve } from 'sinew';
 
 import { openPage } from '../browser.js';
 import { judge } from './access.js';
@@ -139,6 +139,39 @@ export async function schema({ page, realm }) {
   await page.getByText('"description": "<b>an order</b>"').waitFor();
   assert.equal(await page.getByText('Result of version 2').count(), 0);
   await picture(page, 'schema');
+}
+
+export async function versionsAndStreams({ page, realm }) {
+  const client = realm.client(1);
+  async function* words(request) {
+    yield* ['one', 'two'];
+    if (request.text === 'fail') throw new AppError(409, 'out of words');
+    if (request.text === 'wait') await new Promise((resolve) => request.signal.addEventListener('abort', resolve));
+  }
+  await serve(client, 'text.words', () => 'all at once', { version: '1' });
+  await serve(client, 'text.words', words, { version: '2', schema: { outputItem: { type: 'string' } } });
+
+  await page.goto(`${realm.http(1)}/#/services/text.words`);
+  await see(page, 'Items from the provider of version 2');
+  const call = async (version, request) => {
+    await page.getByRole('combobox', { name: 'Version' }).selectOption(version);
+    await page.getByLabel('Request').fill(request);
+    await press(page, 'Call');
+  };
+  await call('1', '');
+  await see(page, 'Answered in');
+  await see(page, 'all at once');
+
+  // An answer is shown while its stream is still open.
+  await call('2', 'wait');
+  await page.getByRole('region', { name: 'Answers' }).getByRole('row', { name: '2 two' }).waitFor();
+  await picture(page, 'stream-call');
+  await press(page, 'Stop');
+  await see(page, 'Stopped after');
+  await call('2', 'fail');
+  await see(page, /The stream failed after 2 answers .* error 409: out of words/);
+  await call('2', '');
+  await see(page, /^2 answers in/);
 }
 
 export async function pool({ page, realm }) {

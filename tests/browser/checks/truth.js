@@ -105,6 +105,7 @@ export async function oldFailures({ page, realm }) {
   await provider.getByText('failed earlier, no new calls').waitFor();
   await press(page, 'Call');
   await page.locator('.payload .facts').getByText('José is away').waitFor();
+  await fact(page, 'Error code', 422);
   await provider.getByText('failing').waitFor();
 }
 

@@ -3,9 +3,9 @@
 import { count, latency, short } from '../format.js';
 import { address } from '../pages.js';
 import { counted } from '../problems.js';
-import { get, may, me, path, send } from './api.js';
-import { editor, headersOf, viewer } from './payload.js';
-import { badge, bar, card, detail, facts, fill, folded, form, h, lacking, link, note, pager, poll, search, split, status, table } from './ui.js';
+import { get, may, me, path } from './api.js';
+import { callCard } from './call.js';
+import { badge, bar, card, detail, facts, fill, folded, h, lacking, link, note, pager, poll, search, split, status, table } from './ui.js';
 
 /** A provider's state follows from its calls in about this time. */
 const RECENT_MS = 30_000;
@@ -114,8 +114,11 @@ function numbered(providers) {
   });
 }
 
-/** What each version takes and returns. The providers are asked for it, so it is read less often. @param {string} name @param {AbortSignal} signal */
-function schemas(name, signal) {
+/**
+ * What each version takes and returns. The providers are asked for it, so it is read less often.
+ * @param {string} name @param {(all: any[]) => void} loaded @param {AbortSignal} signal
+ */
+function schemas(name, loaded, signal) {
   const [content, outcome] = [h('div', { class: 'payload' }), status()];
   const element = card(h('h2', {}, 'Schema'), content, outcome);
   const of = (version) => (version === null ? '' : ` of version ${version}`);
@@ -128,6 +131,7 @@ function schemas(name, signal) {
   element.classList.add('absent');
   const refresh = poll(signal, 30_000, outcome, async () => {
     const { schemas: all } = await get(path('services', name), { schemas: true }, signal);
+    loaded(all);
     // Drawing it again would close what the user has opened.
     if (shown !== JSON.stringify(all)) fill(content, ...all.flatMap(parts));
     shown = JSON.stringify(all);
@@ -169,7 +173,9 @@ function service(pane, [name], signal) {
     ],
     keyOf,
   );
-  const [figures, described] = [h('div'), schemas(name, signal)];
+  const calling = callCard(name, signal);
+  calling.element.classList.add('absent');
+  const [figures, described] = [h('div'), schemas(name, calling.suggestStream, signal)];
   let versions;
   const show = (all) => {
     const sorted = all.toSorted((a, b) => b.failed - a.failed || keyOf(a).localeCompare(keyOf(b)));
@@ -190,21 +196,10 @@ function service(pane, [name], signal) {
     while (performance.now() - earlier[0].at > RECENT_MS) earlier.shift();
     show(rows);
     fill(figures, serves && facts({ 'Running calls': count(running), 'Waiting calls': count(waiting), 'Free slots': count(free) }));
-    calling.classList.toggle('absent', !serves || !may('call', name));
+    calling.showVersions(rows.filter((row) => row.serves).map((row) => row.version));
+    calling.element.classList.toggle('absent', !serves || !may('call', name));
     return (found.complete ? '' : 'This list may be incomplete.') + lacking([...new Set([...found.missing, ...(serves ? missing : [])])]);
   });
 
-  const [message, reply] = [editor('Request'), viewer()];
-  const call = async () => {
-    const started = performance.now();
-    reply.show(null);
-    const response = await send('POST', path('req', name), { ...message.request(), also: [502] });
-    reply.show(new Uint8Array(await response.arrayBuffer()), headersOf(response));
-    const took = latency((performance.now() - started) * 1000);
-    if (!response.ok) throw new Error(`The service failed after ${took}.`);
-    return `Answered in ${took}.`;
-  };
-  const calling = card(h('h2', {}, 'Call it'), form('Call', call, message.fields), reply.element);
-  calling.classList.add('absent');
-  pane.append(detail(name, address('services'), about, figures, providers.element, announced.element, outcome), described.element, calling);
+  pane.append(detail(name, address('services'), about, figures, providers.element, announced.element, outcome), described.element, calling.element);
 }
