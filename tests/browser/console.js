@@ -10,7 +10,7 @@ import { yardWithoutOneNode } from './yard.js';
 
 const ORDER = [
   ...['login', 'unheard', 'payloads', 'failingProvider', 'call', 'views', 'announcements', 'schema', 'versionsAndStreams', 'pool', 'deadLetters', 'jobsAndObjects', 'key', 'stream', 'disconnect', 'withoutPermission', 'everyPage'],
-  ...['keyHeaders', 'keyExpiry', 'uneditableKeys', 'longHistory', 'removedBucket'],
+  ...['keyHeaders', 'keyWithCondition', 'keyExpiry', 'uneditableKeys', 'longHistory', 'removedBucket'],
   ...['axisLabels', 'listeners', 'otherTopic', 'oldFailures', 'instances', 'queueOnPhone', 'longTables', 'readOnly', 'lostLogin', 'lostPermission'],
   ...['pausedEvents', 'missingInConsole', 'missingNode', 'lostNodes'],
 ];

@@ -32,6 +32,15 @@ export async function keyHeaders({ page, realm }) {
   await page.getByText('Saved as revision').waitFor({ state: 'detached' });
 }
 
+export async function keyWithCondition({ page, realm }) {
+  await realm.api('PUT', '/streams/locks?kind=bucket');
+  await realm.sinew(1, 'pub', '$kv.locks.door', 'old', '--level', 'durable', '--header', 'Nats-Expected-Last-Subject-Sequence=0', '--header', 'Tag=a');
+  await edit({ page, realm }, 'locks/door', 'new');
+  assert.equal(await field(page, 'Headers').inputValue(), 'Tag=a');
+  await press(page, 'Save');
+  await see(page, 'Saved as revision 2.');
+}
+
 export async function keyExpiry({ page, realm }) {
   await realm.api('PUT', '/kv/leases/lease?ttl=1h', 'old');
   await edit({ page, realm }, 'leases/lease', 'new');

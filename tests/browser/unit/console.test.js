@@ -4,6 +4,7 @@ import { test } from 'node:test';
 import { who } from '../../../crates/monitoring/console/web/js/console/access.js';
 import { may, maySome, me } from '../../../crates/monitoring/console/web/js/console/api.js';
 import { folded } from '../../../crates/monitoring/console/web/js/console/clients.js';
+import { obstacle } from '../../../crates/monitoring/console/web/js/console/key.js';
 import { indented } from '../../../crates/monitoring/console/web/js/console/payload.js';
 import { tickLabel } from '../../../crates/monitoring/console/web/js/console/plot.js';
 import { providerState } from '../../../crates/monitoring/console/web/js/console/services.js';
@@ -77,6 +78,11 @@ test('a node that has left is named for ten minutes, or until it is back', () =>
   assert.equal(at(602), '');
 
   for (const state of ['up', 'lost']) assert.deepEqual([at(700, 'leaving'), at(701, state), at(702)], ['', '', ''], state);
+});
+
+test('a key is not edited if the node could not show its headers as they are', () => {
+  assert.ok(!obstacle('text', { headers: { Signature: 'a b' } }));
+  assert.match(obstacle('text', { headers: { Signature: 'a b' }, headers_altered: true }), /would damage a header/);
 });
 
 test('an action is offered if the login may do it for some name', (context) => {

@@ -15,12 +15,16 @@ const NO_VALUE = '"0"';
 const CHANGED = 'Somebody has changed this key meanwhile, so nothing was saved. Reload it to see the change.';
 
 /** Why the form could not store this value again as it is. @param {string | null} text @param {any} message */
-function obstacle(text, message) {
+export function obstacle(text, message) {
   if (!message) return 'This key has changed while it was read. Reload it to edit it.';
   if (text === null) return 'This value is binary, so it cannot be edited here.';
   if (text.includes('\r')) return 'This value cannot be edited here, because a browser would change its carriage returns.';
+  if (message.headers_altered) return 'This key cannot be edited here, because saving would damage a header that is not plain text, or lose the type of the value.';
   return Object.keys(message.headers ?? {}).some((name) => name.includes('=')) && 'This key cannot be edited here, because the name of a header contains "=".';
 }
+
+/** A condition such as `Nats-Expected-Last-Subject-Sequence` was meant for the write that stored it. @param {object} [headers] */
+const withoutConditions = (headers = {}) => Object.fromEntries(Object.entries(headers).filter(([name]) => !/^nats-expected-/i.test(name)));
 
 /** @param {{ expires_in_ms?: number }} message */
 function expiry({ expires_in_ms: ms }) {
@@ -55,7 +59,7 @@ export function keyCard(bucket, key, changed, signal) {
     const problem = obstacle(text, message);
     fields.hidden = save.hidden = !mayWrite || Boolean(problem);
     remove.hidden = !mayWrite || !response.ok;
-    value.show(text ?? '', message?.headers);
+    value.show(text ?? '', withoutConditions(message?.headers));
     payload.show(fields.hidden && response.ok ? content : null, message?.headers);
     fill(figures, response.ok && message && facts({ Expires: expiry(message) }));
     fill(why, response.ok ? mayWrite && problem : 'This key has no value.');
