@@ -54,8 +54,8 @@ export async function keyExpiry({ page, realm }) {
 }
 
 export async function uneditableKeys({ page, realm }) {
-  const keys = { logo: [Uint8Array.of(255, 0), 'This value is binary'], letter: ['a\r\nb', 'carriage returns'] };
-  for (const [key, [value]] of Object.entries(keys)) await realm.api('PUT', `/kv/files/l.${key}`, value);
+  const keys = { logo: [Uint8Array.of(255, 0), 'This value is binary'], letter: ['a\r\nb', 'carriage returns'], signed: ['x', 'would damage a header', '?header=Signature=a%01b'] };
+  for (const [key, [value, , query = '']] of Object.entries(keys)) await realm.api('PUT', `/kv/files/l.${key}${query}`, value);
   await realm.api('PUT', '/kv/files/other', 'x');
   await page.goto(`${realm.http(1)}/#/buckets/files`);
   const [filter, other] = [page.getByLabel('Only keys like'), page.getByRole('link', { name: 'other' })];

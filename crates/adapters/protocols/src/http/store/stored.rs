@@ -1,6 +1,8 @@
 //! The JSON of a message from a stream.
 
 use serde_json::{Value, json};
+use sinew_core::header_text;
+use sinew_core::session::MQTT_FIELDS;
 use sinew_observe::wall_clock_ms;
 use sinew_replica::serve::StoredMessage;
 use sinew_survey::shown;
@@ -43,7 +45,19 @@ pub(super) fn as_message(stored: &StoredMessage, preview: Option<usize>) -> Valu
     if stored.run.deliveries > 0 {
         message["deliveries"] = stored.run.deliveries.into();
     }
+    if label.topic.starts_with("$kv.") && are_altered_as_text(&stored.headers) {
+        message["headers_altered"] = true.into();
+    }
     completed(stored, message)
+}
+
+/// Whether an editor of keys would damage these headers by writing back what it was shown. The fields of an MQTT packet
+/// are no part of the value.
+fn are_altered_as_text(encoded: &[u8]) -> bool {
+    let headers = Headers::decode(encoded).unwrap_or_default();
+    headers.iter().any(|(key, value)| {
+        !MQTT_FIELDS.contains(&key) && header_text(key, value).is_none_or(|text| text.as_bytes() != value)
+    })
 }
 
 /// As `sinew kv get --json` prints it.
