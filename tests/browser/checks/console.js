@@ -252,6 +252,12 @@ export async function key({ page, realm }) {
   await realm.sinew(3, 'kv', 'put', 'settings/currency', 'SEK');
   await press(page, 'Save');
   await see(page, 'Somebody has changed this key meanwhile');
+
+  await value.fill('NOK');
+  const [question] = await Promise.all([page.waitForEvent('dialog'), press(page, 'Reload')]);
+  assert.equal(question.message(), 'Discard what you have typed?');
+  await page.getByRole('region', { name: 'History' }).getByText('SEK').waitFor();
+  assert.equal(await value.inputValue(), 'SEK');
 }
 
 export async function stream({ page }) {

@@ -80,7 +80,7 @@ export function keyCard(bucket, key, changed, signal) {
   };
 
   // All three actions report in one place, so that each message replaces the one before.
-  const reload = button('Reload', () => report(outcome, load));
+  const reload = button('Reload', () => (!value.isEdited() || confirm('Discard what you have typed?')) && report(outcome, load));
   const erase = () => write('DELETE', {}).finally(() => reload.focus());
   const remove = button('Delete', () => confirm(`Delete ${key}?`) && report(outcome, erase), 'danger');
   const editing = form('Save', put, [fields], reload, remove);

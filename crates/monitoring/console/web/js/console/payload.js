@@ -118,16 +118,19 @@ export function headersOf(response) {
 export function editor(label) {
   const text = h('textarea', { rows: '3', spellcheck: 'false' });
   const headers = h('textarea', { rows: '1', spellcheck: 'false', placeholder: 'KEY=VALUE, one on each line' });
-  let given = [];
+  let [given, shown] = [[], ''];
   /** Fills the fields. @param {string} content @param {Record<string, string | string[]>} [all] the headers */
   const show = (content, all = {}) => {
     given = Object.entries(all).flatMap(([name, values]) => [values].flat().map((value) => `${name}=${value}`));
     [text.value, headers.value, headers.rows] = [content, given.join('\n'), Math.min(8, given.length || 1)];
+    shown = text.value;
   };
+  /** Whether the user has changed the fields since `show`. */
+  const isEdited = () => text.value !== shown || headers.value !== given.join('\n');
   /** As bytes, so that the browser adds no `Content-Type`. */
   const request = (query = {}) => ({
     body: new TextEncoder().encode(text.value),
     query: { ...query, header: headers.value.split('\n').map((line) => (given.includes(line) ? line : line.trim())) },
   });
-  return { text, show, fields: [field(label, text), field('Headers', headers)], request };
+  return { text, show, isEdited, fields: [field(label, text), field('Headers', headers)], request };
 }
