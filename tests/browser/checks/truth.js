@@ -175,6 +175,17 @@ export async function readOnly({ browser, realm }) {
   });
 }
 
+export async function unreadableLetters({ browser, realm }) {
+  const { secret } = await realm.operator('grant', 'watcher', '--secret', '--subscribe', '>', '--manage', '$admin', '--yes');
+  await realm.api('POST', '/push/faxes', 'a');
+  await realm.api('POST', `/ack/${(await (await realm.api('POST', '/take/faxes')).json()).receipt}?as=dead`);
+  await inNewPage(browser, `${realm.http(1)}/`, async (page) => {
+    await logIn(page, 'watcher', secret);
+    await see(page, /dead letters?, which your login may not read/);
+    assert.equal(await page.getByRole('link', { name: /dead letter/ }).count(), 0);
+  });
+}
+
 export async function lostLogin({ browser, realm }) {
   const grant = (name) => realm.operator('grant', name, '--secret', '--subscribe', 'sensors.>', '--manage', '$admin', '--yes');
   const cases = [

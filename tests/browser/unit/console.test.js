@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 
 import { who } from '../../../crates/monitoring/console/web/js/console/access.js';
-import { may, maySome, me } from '../../../crates/monitoring/console/web/js/console/api.js';
+import { may, mayOpen, maySome, me } from '../../../crates/monitoring/console/web/js/console/api.js';
 import { folded } from '../../../crates/monitoring/console/web/js/console/clients.js';
 import { obstacle } from '../../../crates/monitoring/console/web/js/console/key.js';
 import { indented } from '../../../crates/monitoring/console/web/js/console/payload.js';
@@ -83,6 +83,15 @@ test('a node that has left is named for ten minutes, or until it is back', () =>
 test('a key is not edited if the node could not show its headers as they are', () => {
   assert.ok(!obstacle('text', { headers: { Signature: 'a b' } }));
   assert.match(obstacle('text', { headers: { Signature: 'a b' }, headers_altered: true }), /would damage a header/);
+});
+
+test('an alarm links only to a page that the login may read', (context) => {
+  context.after(() => (me.allowed = null));
+  const frame = { windows: { 10: { by_procedure: [{ key: 'a.b', events: 1, failed: 1 }] } }, storage: { streams: [{ name: 'dead-letters', messages: 2 }] } };
+  const alarms = (allowed) => ((me.allowed = allowed), watchProblems(mayOpen)(frame));
+  assert.deepEqual(alarms({ call: ['a.*'], subscribe: ['$dead.mail.>'] }).map(({ href }) => href), ['#/services/a.b', '#/dead']);
+  assert.deepEqual(['mail', 'orders'].map((name) => mayOpen('dead', name)), [true, false]);
+  assert.deepEqual(alarms({ call: [], subscribe: ['>'] }).map(({ href }) => href), [null, null]);
 });
 
 test('an action is offered if the login may do it for some name', (context) => {

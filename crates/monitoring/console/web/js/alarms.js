@@ -130,7 +130,7 @@ export function makeAlarmStrip() {
     () => el('li', {}, el('a')),
     (li, alarm) => {
       li.dataset.level = alarm.level;
-      set(li.firstChild, 'href', alarm.key === 'none' ? null : (alarm.href ?? '#/nodes'));
+      set(li.firstChild, 'href', alarm.key === 'none' || alarm.href === null ? null : (alarm.href ?? '#/nodes'));
       say(li.firstChild, alarm.text);
     },
   );

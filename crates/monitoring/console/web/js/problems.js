@@ -3,7 +3,9 @@
 import { count } from './format.js';
 import { address } from './pages.js';
 
-/** @typedef {{ key: string, level: 'warning' | 'critical', text: string, href: string }} Alarm */
+/** @typedef {{ key: string, level: 'warning' | 'critical', text: string, href: string | null }} Alarm */
+
+/** @typedef {(page: string, name?: string) => boolean} MayOpen whether the login may read what a page shows */
 
 /** The shares of failed calls for a warning, and for a critical alarm. */
 const [FAILING, BROKEN] = [0.05, 0.5];
@@ -13,8 +15,8 @@ const [BACKLOG, BACKLOG_MS] = [100, 10_000];
 /** @param {number} n @param {string} noun */
 export const counted = (n, noun) => `${count(n)} ${noun}${n === 1 ? '' : 's'}`;
 
-/** @returns {(frame: any) => Alarm[]} a function that compares each frame with earlier ones */
-export function watchProblems() {
+/** @param {MayOpen} [mayOpen] @returns {(frame: any) => Alarm[]} a function that compares each frame with earlier ones */
+export function watchProblems(mayOpen = () => true) {
   let backlogs = new Map();
   return (frame) => {
     const [before, now, behind] = [backlogs, frame.time_ms, []];
@@ -31,12 +33,12 @@ export function watchProblems() {
         : `Consumer ${name} of ${stream} falls behind: ${count(waiting)} messages wait`;
       behind.push({ key, level: 'warning', text, href: address('streams', stream) });
     }
-    return [...failing(frame.windows ?? {}), ...dead(frame.storage?.streams ?? []), ...behind];
+    return [...failing(frame.windows ?? {}, mayOpen), ...dead(frame.storage?.streams ?? [], mayOpen), ...behind];
   };
 }
 
-/** A service that is called rarely is judged by its last minute. @param {any} windows @returns {Alarm[]} */
-function failing(windows) {
+/** A service that is called rarely is judged by its last minute. @param {any} windows @param {MayOpen} mayOpen @returns {Alarm[]} */
+function failing(windows, mayOpen) {
   const rows = ['60', '10'].flatMap((secs) => windows[secs]?.by_procedure ?? []).filter((row) => row.events > 0);
   return [...new Map(rows.map((row) => [row.key, row])).values()]
     .filter(({ key, events, failed }) => key !== '(other)' && failed >= FAILING * events)
@@ -44,13 +46,13 @@ function failing(windows) {
       key: `${key} failing`,
       level: failed >= BROKEN * events ? 'critical' : 'warning',
       text: `Service ${key} fails ${failed === events ? 'every call' : `${Math.round((100 * failed) / events)} % of its calls`}`,
-      href: address('services', key),
+      href: mayOpen('services', key) ? address('services', key) : null,
     }));
 }
 
-/** @param {{ name: string, messages: number }[]} streams @returns {Alarm[]} */
-function dead(streams) {
+/** @param {{ name: string, messages: number }[]} streams @param {MayOpen} mayOpen @returns {Alarm[]} */
+function dead(streams, mayOpen) {
   const open = streams.find((stream) => stream.name === 'dead-letters')?.messages ?? 0;
-  const text = `${counted(open, 'dead letter')} to requeue or drop`;
-  return open > 0 ? [{ key: 'dead', level: 'warning', text, href: address('dead') }] : [];
+  const [end, href] = mayOpen('dead') ? [' to requeue or drop', address('dead')] : [', which your login may not read', null];
+  return open > 0 ? [{ key: 'dead', level: 'warning', text: counted(open, 'dead letter') + end, href }] : [];
 }

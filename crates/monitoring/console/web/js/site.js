@@ -14,6 +14,9 @@ let members;
 /** @type {(frame: any) => import('./members.js').Mesh | undefined} */
 export const mesh = () => members;
 
+/** @type {import('./problems.js').MayOpen} */
+export const mayOpen = () => true;
+
 export const liveUrl = async () => 'api/v1/live';
 
 export const history = async () => (await fetch('api/v1/history')).json();

@@ -105,3 +105,9 @@ export function maySome(verb, under) {
   const fits = (pattern) => matches(pattern, [...tokens, ...pattern.split('.').slice(tokens.length)].join('.')) || matches(pattern, `${under}.>`);
   return !me.allowed || me.allowed[verb].some((pattern) => (under ? fits(pattern) : !pattern.startsWith('$')));
 }
+
+/** @type {import('../problems.js').MayOpen} */
+export function mayOpen(page, name) {
+  if (page === 'dead') return maySome('subscribe', name ? `$dead.${name}` : '$dead');
+  return page !== 'services' || may('call', name);
+}

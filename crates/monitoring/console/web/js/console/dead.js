@@ -29,6 +29,7 @@ export function dead(host, signal) {
     pages.show(page.next);
     if (page.messages.length > 0) return;
     if (page.next) return 'These were all dealt with. There are older ones.';
+    if (!may('subscribe', `$dead.${stream.value.trim() || '*'}.*`)) return 'There is no dead letter here that you may read.';
     return stream.value.trim() ? `No dead letters from ${stream.value.trim()}.` : 'No dead letters. A job or message that fails too often ends up here.';
   });
 

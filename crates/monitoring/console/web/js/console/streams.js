@@ -2,7 +2,7 @@
 
 import { bytes, count, duration } from '../format.js';
 import { address } from '../pages.js';
-import { get, may, maySome, me, path, send } from './api.js';
+import { get, may, mayOpen, maySome, me, path, send } from './api.js';
 import { backlog } from './backlog.js';
 import { jobs } from './jobs.js';
 import { messages } from './messages.js';
@@ -90,7 +90,7 @@ const stream = (page) => (pane, [name, consumer = page === 'queues' ? 'workers' 
       ['In progress', (row) => count(row.in_progress), 'num wide'],
       ['Delayed or retrying', (row) => count(row.retrying), 'num'],
       [page === 'queues' ? 'Cancelled or expired' : 'Missed', (row) => count(row.missed), 'num wide'],
-      ['Dead so far', (row) => (row.dead ? link(count(row.dead), address('dead', name)) : '0'), 'num'],
+      ['Dead so far', (row) => (row.dead && mayOpen('dead', name) ? link(count(row.dead), address('dead', name)) : count(row.dead)), 'num'],
     ],
     (row) => row.name,
   );
