@@ -214,6 +214,10 @@ export async function lostPermission({ browser, realm }) {
     await realm.operator('grant', 'eve', '--subscribe', 'sensors.>', '--yes');
     await see(page, /This page needs a login with the permission manage/);
     assert.ok(!(await page.textContent('main')).includes('host-1: up'));
+
+    await page.goto(`${realm.http(1)}/#/topics/sensors.kitchen.temp`);
+    await see(page, '21.5');
+    assert.doesNotMatch(await page.innerText('main'), /Not allowed|does not show the present/);
   });
 }
 
@@ -246,6 +250,7 @@ export async function lostNodes({ browser, yard }) {
   await inNewPage(browser, `${yard.console}/#/topics/gate`, (topic) =>
     inNewPage(browser, `${yard.console}/#/nodes`, async (page) => {
       await see(topic, 'closed');
+      await see(topic, /^Live$/);
       await page.getByRole('row', { name: /^yard-2 .*up .*MiB/ }).waitFor();
       yard.nodes[1].kill('SIGKILL');
       await page.getByRole('row', { name: /^yard-2 \S+ lost( –)+$/ }).waitFor();
@@ -255,6 +260,9 @@ export async function lostNodes({ browser, yard }) {
       await see(page, 'yard-1: unknown');
       await see(page, 'Alarms are not known');
       await see(topic, 'this may be out of date');
+      // Only a page that is drawn from the live figures says that they are old.
+      await topic.locator('#outdated:not([hidden])').waitFor({ state: 'attached' });
+      assert.ok(await topic.locator('#outdated').isHidden());
       await picture(page, 'stalled');
 
       yard.nodes[0].kill('SIGKILL');
