@@ -52,6 +52,10 @@ export async function listeners({ page, realm }) {
   await page.goto(`${realm.http(1)}/#/topics/home.kitchen.temp`);
   await see(page, /subscribes to home\.ktichen\.temp, which does not quite match/);
 
+  await page.goto(`${realm.http(1)}/#/topics/orders.new`);
+  await fact(page, 'Listeners', 1);
+  await see(page, 'The stream orders stores this topic.');
+
   const wide = await Promise.all(['>', '*.alerts'].map((pattern) => client.subscribe(pattern)));
   try {
     await page.goto(`${realm.http(1)}/#/topics/yard.alerts`);

@@ -17,9 +17,12 @@ const [MAX_ROWS, MAX_PATTERNS] = [1000, 100];
 /** Listeners or reasons that are named. */
 const NAMED = 6;
 
+/** How often to look for the stream that stores the topic. That may read the whole list of streams. */
+const STREAMS_MS = 10_000;
+
 /** @param {HTMLElement} pane @param {string} name @param {AbortSignal} signal */
 export function topic(pane, name, signal) {
-  const [figures, listeners, outcome, cleared] = [h('div'), h('div'), status(), status()];
+  const [figures, stored, listeners, outcome, cleared] = [h('div'), h('div'), h('div'), status(), status()];
   const [payload, chart] = [viewer(), plot(signal)];
   const remove = () => send('POST', path('pub', name), { query: { clear: true } }).then(() => refresh(0));
   const clear = button('Clear the retained value', () => confirm(`Clear the retained value of ${name}?`) && report(cleared, remove), 'danger');
@@ -42,9 +45,14 @@ export function topic(pane, name, signal) {
     return (said = (message ? cut : 'Waiting for its next message.') + lacking(missing));
   });
   const refresh = (at = 0) => ((due = at), load());
+  let stream;
+  poll(signal, STREAMS_MS, status(), async () => {
+    stream = await storingStream(name, signal);
+    fill(stored, stream && h('p', {}, `The ${stream.kind} `, link(stream.name, address(`${stream.kind}s`, stream.name)), ' stores this topic.'));
+  });
   const unknown = (error) => (fill(listeners), Promise.reject(error));
-  if (me.admin) poll(signal, 3000, status(), () => explain(name, signal).then((text) => fill(listeners, text), unknown));
-  pane.append(detail(name, address('topics'), figures, listeners, payload.element, chart.element, outcome));
+  if (me.admin) poll(signal, 3000, status(), () => explain(name, stream, signal).then((text) => fill(listeners, text), unknown));
+  pane.append(detail(name, address('topics'), figures, stored, listeners, payload.element, chart.element, outcome));
   if (may('publish', name)) pane.append(card(h('h2', {}, 'Publish'), publishForm(name, refresh, clear), cleared));
 }
 
@@ -101,8 +109,18 @@ async function candidates(name, signal) {
   return { clients: [...all.values()], isComplete: total <= clients.length && missing.length === 0 && !clients.some(isCut) };
 }
 
-/** Names the listeners, or what may be the reason that there is none. @param {string} name @param {AbortSignal} signal */
-async function explain(name, signal) {
+/** The stream that stores a topic, which counts as a listener. No two streams have the same topic. @param {string} name @param {AbortSignal} signal */
+async function storingStream(name, signal) {
+  for (let after = ''; after !== null; ) {
+    const { streams, next } = await (await send('GET', '/streams', { query: { after }, signal })).json();
+    const found = streams.find(({ topics }) => topics.some((pattern) => matches(pattern, name)));
+    if (found) return found;
+    after = next;
+  }
+}
+
+/** Names the listeners, or what may be the reason that there is none. @param {string} name @param {any} stream from `storingStream` @param {AbortSignal} signal */
+async function explain(name, stream, signal) {
   const [{ values }, { clients, isComplete }] = await Promise.all([get('/peek', { topic: name, preview: 0 }, signal), candidates(name, signal)]);
   const named = (lines) => [
     ...lines.slice(0, NAMED),
@@ -115,7 +133,11 @@ async function explain(name, signal) {
     const who = link(client.access_name ?? (client.name || client.remote), address('clients', client.node, client.session));
     return h('p', {}, who, ` on ${client.node_name} ${kind ? 'has a live view of' : 'subscribes to'} `, h('code', {}, pattern), end);
   };
-  if (values[0].listeners + values[0].views > 0) return h('div', {}, ...named(all.filter((one) => matches(one.pattern, name)).map((one) => line(one, ''))));
+  if (values[0].listeners + values[0].views > 0) {
+    const lines = all.filter((one) => matches(one.pattern, name)).map((one) => line(one, ''));
+    const unnamed = lines.length === 0 && isComplete && !stream && h('p', {}, 'No connected client subscribes to it. A stream may store it.');
+    return h('div', {}, unnamed, ...named(lines));
+  }
   const { denials, total } = await get('/denials', { limit: MAX_ROWS }, signal);
   const denied = denials.filter((row) => row.enforced && row.action === 'subscribe' && matches(row.subject, name));
   const reasons = [
