@@ -11,7 +11,7 @@ import { yardWithoutOneNode } from './yard.js';
 const ORDER = [
   ...['login', 'unheard', 'payloads', 'failingProvider', 'call', 'views', 'announcements', 'schema', 'versionsAndStreams', 'pool', 'deadLetters', 'jobsAndObjects', 'key', 'stream', 'disconnect', 'withoutPermission', 'everyPage'],
   ...['keyHeaders', 'keyWithCondition', 'keyExpiry', 'uneditableKeys', 'longHistory', 'removedBucket'],
-  ...['axisLabels', 'listeners', 'otherTopic', 'oldFailures', 'instances', 'queueOnPhone', 'longTables', 'readOnly', 'unreadableLetters', 'lostLogin', 'lostPermission'],
+  ...['axisLabels', 'listeners', 'otherTopic', 'oldFailures', 'instances', 'queueOnPhone', 'removedQueue', 'longTables', 'readOnly', 'unreadableLetters', 'lostLogin', 'lostPermission'],
   ...['pausedEvents', 'missingInConsole', 'missingNode', 'lostNodes'],
 ];
 

@@ -92,6 +92,7 @@ export async function removedBucket({ page, realm }) {
   await realm.sinew(1, 'stream', 'rm', 'drafts');
   // The node of the page knows it too.
   await page.locator('.pane .problem').first().waitFor();
+  await page.getByText('Add a key').waitFor({ state: 'hidden' });
   await press(page, 'Save');
   await page.locator('form .problem').waitFor();
   await picture(page, 'removed-bucket');

@@ -143,6 +143,19 @@ export async function queueOnPhone({ browser, realm }) {
   });
 }
 
+export async function removedQueue({ page, realm }) {
+  await realm.api('PUT', '/streams/parcels?kind=queue');
+  await page.goto(`${realm.http(1)}/#/queues/parcels`);
+  await see(page, 'Unfinished jobs: 0.');
+  await page.getByText('Add a job').click();
+  await press(page, 'Add');
+  await see(page, 'Stored as job 1.');
+
+  await realm.sinew(1, 'stream', 'rm', 'parcels');
+  await hidden(page.getByText('Add a job'));
+  await hidden(page.getByRole('button', { name: 'Remove' }));
+}
+
 export async function longTables({ page }) {
   await page.evaluate(async () => {
     const [{ Table }, { paged, table }] = await Promise.all(['tables', 'console/ui'].map((name) => import(`/dashboard/js/${name}.js`)));

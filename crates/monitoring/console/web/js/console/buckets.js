@@ -37,7 +37,7 @@ export const buckets = listing('bucket', (pane, [bucket], signal) => {
   };
   const adding = maySome('publish', `$kv.${bucket}`) && folded('Add a key', form('Add', add, [field('Key', name), ...value.fields]));
   const keys = card(bar(h('h2', {}, 'Keys'), match), list.element, pages.element, outcome, adding);
-  pane.append(summary('buckets', bucket, signal), keys);
+  pane.append(summary('buckets', bucket, signal, adding), keys);
 
   let [editing, ending] = [null, new AbortController()];
   signal.addEventListener('abort', () => ending.abort());

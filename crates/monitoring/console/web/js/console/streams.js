@@ -66,17 +66,28 @@ function limits({ keep_ms: ms, keep_count: most, keep_bytes: size, keep_last: la
   return all.filter(Boolean).join(', ') || (kind === 'queue' ? 'until done' : 'everything');
 }
 
-/** The card with a stream's figures. @param {string} page @param {string} name @param {AbortSignal} signal @param {...Node} more */
-export function summary(page, name, signal, ...more) {
+/**
+ * The card with a stream's figures.
+ * @param {string} page @param {string} name @param {AbortSignal} signal
+ * @param {HTMLElement | false} adding the form that writes to the stream, which is hidden while the stream does not exist
+ * @param {...Node} more
+ */
+export function summary(page, name, signal, adding, ...more) {
   const [figures, outcome, removed] = [h('div', { class: 'grow' }), status(), status()];
+  const offer = (exists) => [adding, removal].forEach((part) => part && part.classList.toggle('absent', !exists));
   poll(signal, 2000, outcome, async () => {
-    const one = await get(path('streams', name), {}, signal);
+    const one = await get(path('streams', name), {}, signal).catch((error) => {
+      if (error.status === 404) offer(false);
+      throw error;
+    });
+    offer(true);
     const topics = one.kind === 'stream' && one.topics.join(' ');
     fill(figures, facts({ Stored: count(one.messages), Size: bytes(one.bytes), Keeps: limits(one), Topics: topics }));
   });
   const remove = () => send('DELETE', path('streams', name)).then(() => void (location.hash = address(page)));
   const asked = () => confirm(`Remove ${name} with all that it stores?`) && report(removed, remove);
-  return detail(name, address(page), bar(figures, may('manage', name) && button('Remove', asked, 'danger')), outcome, removed, ...more);
+  const removal = may('manage', name) && button('Remove', asked, 'danger');
+  return detail(name, address(page), bar(figures, removal), outcome, removed, ...more);
 }
 
 /** @param {string} page @returns {Open} */
@@ -100,21 +111,28 @@ const stream = (page) => (pane, [name, consumer = page === 'queues' ? 'workers' 
     pages.show(found.next);
   });
   const stored = messages(name, page === 'queues', signal);
-  pane.append(summary(page, name, signal, consumers.element, pages.element, outcome));
+  const adding = page === 'queues' && may('publish', `$queue.${name}.5`) && jobForm(name, stored.refresh, signal);
+  pane.append(summary(page, name, signal, adding, consumers.element, pages.element, outcome));
   if (page === 'queues') pane.append(backlog(name, signal));
   if (consumer) pane.append(jobs(name, consumer, page === 'queues', signal));
   if (page === 'streams' && name.startsWith(OBJECT_STORE)) pane.append(objects(name, signal));
   pane.append(schedules(name, signal));
   pane.append(stored.element);
-  if (page !== 'queues' || !may('publish', `$queue.${name}.5`)) return;
+  if (adding) pane.append(adding);
+};
+
+/** @param {string} queue @param {() => any} added @param {AbortSignal} signal */
+function jobForm(queue, added, signal) {
   const job = editor('Job');
   const push = async () => {
-    const { seq } = await (await send('POST', path('push', name), job.request())).json();
-    stored.refresh();
+    // A push would create a removed queue anew.
+    await get(path('streams', queue), {}, signal);
+    const { seq } = await (await send('POST', path('push', queue), job.request())).json();
+    added();
     return `Stored as job ${seq}.`;
   };
-  pane.append(card(folded('Add a job', form('Add', push, job.fields))));
-};
+  return card(folded('Add a job', form('Add', push, job.fields)));
+}
 
 export const streams = listing('stream', stream('streams'));
 export const queues = listing('queue', stream('queues'));
