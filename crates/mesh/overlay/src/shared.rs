@@ -124,7 +124,7 @@ impl Shared {
         self.is_link_thin() || self.remote(peer).approach().is_thin
     }
 
-    /// Whether the path to a member is thin, or the member has recently answered a dial slowly.
+    /// Whether the path to a member is thin, or the member's link is probably full of handshakes.
     pub(crate) fn is_congested(&self, peer: &PeerId) -> bool {
         self.is_path_thin(peer) || self.remote(peer).is_congested(Instant::now())
     }

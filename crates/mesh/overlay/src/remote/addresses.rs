@@ -44,6 +44,10 @@ impl Addresses {
         refused
     }
 
+    pub(super) fn listed(&self) -> &[Multiaddr] {
+        &self.listed
+    }
+
     /// The addresses to dial.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Multiaddr> {
         self.answered.iter().chain(self.listed.iter().filter(|one| !self.answered.contains(one)))

@@ -75,7 +75,18 @@ impl Remote {
     /// Returns how many addresses were rejected as not dialable.
     pub(crate) fn set_addresses(&mut self, peer: PeerId, texts: &[String]) -> u64 {
         (self.is_gone, self.has_departed) = (false, false);
-        self.addresses.set(peer, texts)
+        let before = self.addresses.listed().to_vec();
+        let refused = self.addresses.set(peer, texts);
+        if before != self.addresses.listed() {
+            self.crowd.moved();
+        }
+        refused
+    }
+
+    /// This host has a new address, from which other ways may lead to the peer.
+    pub(crate) const fn network_changed(&mut self, now: Instant) {
+        self.dials.retry_now(now);
+        self.crowd.moved();
     }
 
     fn set_member(&mut self, approach: Option<Approach>) {
@@ -218,7 +229,7 @@ impl Remote {
         self.path.is_none() && self.approach.rank != Rank::Hidden
     }
 
-    /// Whether it has recently answered a dial slowly.
+    /// Whether it has recently answered a dial slowly, or is probably being dialled by many members.
     pub(crate) fn is_congested(&self, now: Instant) -> bool {
         self.crowd.is_congested(now)
     }
@@ -233,6 +244,9 @@ impl Remote {
             (LinkNews::Opened { dialled: true, .. }, Some(was_slow)) => self.crowd.linked(was_slow, now),
             (LinkNews::Failed | LinkNews::CutShort, Some(was_slow)) => self.crowd.dial_failed(was_slow, members, now),
             _ => {}
+        }
+        if let LinkNews::Opened { path, .. } = news {
+            self.crowd.opened(path);
         }
         self.link.note(news, config, now);
     }

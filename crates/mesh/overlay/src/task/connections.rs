@@ -298,6 +298,7 @@ impl Task {
             self.shared.remote_mut(peer).dials.reset();
             self.bootstrap.member(peer);
             self.bootstrap.retry_now(now);
+            self.cancel_retries(peer);
             self.event_queue.peer_changed(peer);
         }
         for early in early {

@@ -133,8 +133,13 @@ impl Task {
         }
     }
 
-    /// Takes the bytes to retry a node that is probably gone. Returns whether both budgets allow that.
+    /// Takes the bytes to retry a node that is probably gone. Returns whether both budgets allow that, and no peer is about to
+    /// name the members.
     fn take_retry(&self, peer: PeerId, now: Instant) -> bool {
+        if self.is_large() && self.peers.values().any(Peer::is_member) && self.awaits_candidate(now) {
+            return false;
+        }
+
         let mut retries = self.shared.dials.retries.lock();
         let rank = retries.rank(&peer);
 
@@ -164,11 +169,24 @@ impl Task {
         }
     }
 
+    /// Ends the retries of lost members when a node of a large realm gets its first connection. That peer names the live
+    /// members, and most of them need no connection. On a thin link, their handshakes would delay the answer.
+    pub(super) fn cancel_retries(&mut self, first: PeerId) {
+        if !self.is_large() || self.peers.values().any(|other| other.id != first && other.is_member()) {
+            return;
+        }
+
+        let is_retried = |peer: &&Peer| peer.connections.is_empty() && self.shared.remote(&peer.id).is_gone();
+        for libp2p_id in self.peers.values().filter(is_retried).map(|peer| peer.libp2p_id).collect::<Vec<_>>() {
+            let _has_no_connection = self.swarm.disconnect_peer_id(libp2p_id);
+        }
+    }
+
     /// This host has a new address, from which the unreachable nodes may be in reach.
     pub(super) fn on_network_changed(&mut self, now: Instant) {
         self.shared.dials.retries.lock().network_changed(now);
         self.shared.dials.budget.restart();
-        self.shared.remotes.lock().iter_mut().for_each(|remote| remote.dials.retry_now(now));
+        self.shared.remotes.lock().iter_mut().for_each(|remote| remote.network_changed(now));
         self.bootstrap.retry_now(now);
         self.dial_last_neighbours(now);
     }
@@ -349,7 +367,8 @@ impl Task {
             return;
         }
         tracing::debug!(%peer, %error, "dial failed");
-        if !refused {
+        // A dial that this node has refused or cancelled says nothing about the peer.
+        if !refused && !matches!(error, DialError::Aborted) {
             self.shared.remote_mut(peer).dials.failed(now);
             if self.leaves_return_to(&peer) {
                 self.shared.remote_mut(peer).dials.pause_longest();
