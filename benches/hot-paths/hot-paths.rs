@@ -2,9 +2,9 @@
 //!
 //! Each is repeated, so that one cache that grows or one random seed of a hash map is lost in the count.
 
-#[path = "../access_list.rs"]
+#[path = "../parts/access_list.rs"]
 mod access_list;
-#[path = "../pair.rs"]
+#[path = "../parts/pair.rs"]
 mod pair;
 
 use std::hint::black_box;

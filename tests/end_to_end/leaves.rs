@@ -1,4 +1,4 @@
-//! Leaf realms and their hubs. `benches/leaves` has the slow links, long outages and many kills.
+//! Leaf realms and their hubs. `benches/mesh/leaves` has the slow links, long outages and many kills.
 
 use std::time::Duration;
 

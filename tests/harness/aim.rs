@@ -1,4 +1,4 @@
-//! Time limits that tests measure and `benches/reaction-times` judges, because a test must also pass on a busy machine.
+//! Time limits that tests measure and `benches/mesh/reaction-times` judges, because a test must also pass on a busy machine.
 //! The tests of single crates include this file by its path.
 
 use std::time::Duration;

@@ -164,7 +164,7 @@ fn a_robot_returns_and_reboots_at_little_cost_to_the_others() {
         ));
         note(format_args!("figures: a reboot takes {start:?}, and {of_reboot} bytes of each other node"));
 
-        // The figures vary with the timing of each build. `benches/own-traffic` has the aims.
+        // The figures vary with the timing of each build. `benches/mesh/own-traffic` has the aims.
         assert!(per_update <= 1_000, "{per_update} bytes for each update");
         assert!(outage <= Duration::from_secs(30) && offered <= 600_000, "{outage:?} and {offered} bytes");
         assert!(of_return <= 30_000 && of_reboot <= 60_000, "{of_return} and {of_reboot} bytes");

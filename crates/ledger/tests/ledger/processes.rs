@@ -1,4 +1,4 @@
-//! Real operators with liars, crashes and outages. `benches/ledger` has the long versions.
+//! Real operators with liars, crashes and outages. `benches/store/ledger` has the long versions.
 
 use std::fs;
 use std::os::unix::process::ExitStatusExt;

@@ -1,4 +1,4 @@
-//! Callers and providers in processes of their own: what `benches/call-guarantees` drives, kills and judges.
+//! Callers and providers in processes of their own: what `benches/services/call-guarantees` drives, kills and judges.
 //!
 //! `... serve NAME --kind KIND --server URL ...` provides, and takes orders on its standard input;
 //! `... call NAME --server URL --out FILE ...` calls, and writes a line for each call;

@@ -1,4 +1,4 @@
-//! The clients that `benches/attention` drives: `intervals ROLE NEAR FAR SECONDS COUNT`. Sources connect to the server
+//! The clients that `benches/messages/attention` drives: `intervals ROLE NEAR FAR SECONDS COUNT`. Sources connect to the server
 //! `NEAR` and viewers to `FAR`. The last line of output is the result, as JSON.
 
 use std::collections::HashMap;

@@ -1,4 +1,4 @@
-//! Clients that connect, subscribe, publish, receive and leave, one after the other: what `benches/soak` drives.
+//! Clients that connect, subscribe, publish, receive and leave, one after the other: what `benches/load/soak` drives.
 //!
 //! `cargo bench -p sinew-benches --bench soak -- --cycles 10000 unix:///one.sock unix:///other.sock`
 

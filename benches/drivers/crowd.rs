@@ -1,4 +1,4 @@
-//! The clients that `benches/many-clients` drives: `crowd SERVER ROLE [COUNT]`.
+//! The clients that `benches/load/many-clients` drives: `crowd SERVER ROLE [COUNT]`.
 
 use std::time::{Duration, Instant};
 

@@ -1,5 +1,5 @@
 //! The live view under load: nodes that route at a rate, viewers of another node, and whether what they see is exact. What
-//! `benches/live` drives.
+//! `benches/load/live` drives.
 //!
 //! `cargo bench -p sinew-benches --bench viewing -- --admin HOST:PORT --bootstrap MULTIADDR --pid PID --nodes 7 --rate 3000 --viewers 20`
 //!
