@@ -523,23 +523,25 @@ impl<'a> Request<'a> {
         let head = REQUEST_LEN + self.name.len() + self.key.len() + headers.len();
         out.reserve(HEADER_LEN + head);
         FrameHeader { kind: FrameKind::Call, len: head + body }.encode(out);
-        out.put_u8(REQUEST);
-        out.put_u8(self.flags.0);
-        let inquiry = self.inquiry.map_or(0, |inquiry| (inquiry as u8) << Inquiry::SHIFT);
-        out.put_u8(self.strategy as u8 | inquiry | if self.hides_failures { HIDES_FAILURES } else { 0 });
-        out.put_u8(self.priority);
-        out.put_u64_le(self.call);
-        out.put_u64_le(self.target);
-        out.put_slice(self.caller.public_key());
-        out.put_u32_le(self.deadline_ms);
-        out.put_u32_le(self.window);
-        out.put_u16_le(self.answers);
-        out.put_u16_le(self.name.len() as u16);
-        out.put_u16_le(self.key.len() as u16);
-        out.put_u16_le(headers.len() as u16);
-        out.put_slice(self.name.as_bytes());
-        out.put_slice(self.key);
-        out.put_slice(headers);
+        put_fixed::<REQUEST_LEN>(out, |mut fixed| {
+            fixed.put_u8(REQUEST);
+            fixed.put_u8(self.flags.0);
+            let inquiry = self.inquiry.map_or(0, |inquiry| (inquiry as u8) << Inquiry::SHIFT);
+            fixed.put_u8(self.strategy as u8 | inquiry | if self.hides_failures { HIDES_FAILURES } else { 0 });
+            fixed.put_u8(self.priority);
+            fixed.put_u64_le(self.call);
+            fixed.put_u64_le(self.target);
+            fixed.put_slice(self.caller.public_key());
+            fixed.put_u32_le(self.deadline_ms);
+            fixed.put_u32_le(self.window);
+            fixed.put_u16_le(self.answers);
+            fixed.put_u16_le(self.name.len() as u16);
+            fixed.put_u16_le(self.key.len() as u16);
+            fixed.put_u16_le(headers.len() as u16);
+        });
+        out.extend_from_slice(self.name.as_bytes());
+        out.extend_from_slice(self.key);
+        out.extend_from_slice(headers);
     }
 
     /// Appends the whole frame to `out`, body included.
@@ -590,17 +592,19 @@ impl<'a> Reply<'a> {
         let head = REPLY_LEN + answerer.len() + headers.len();
         out.reserve(HEADER_LEN + head);
         FrameHeader { kind: FrameKind::Call, len: head + body }.encode(out);
-        out.put_u8(REPLY);
-        out.put_u8(self.status as u8);
-        out.put_u16_le(self.code);
-        out.put_u64_le(self.call);
-        out.put_u32_le(self.load);
-        out.put_u32_le(self.retry_after_ms);
-        out.put_u8(self.health as u8);
-        out.put_u8(answerer.len() as u8);
-        out.put_u16_le(headers.len() as u16);
-        out.put_slice(answerer);
-        out.put_slice(headers);
+        put_fixed::<REPLY_LEN>(out, |mut fixed| {
+            fixed.put_u8(REPLY);
+            fixed.put_u8(self.status as u8);
+            fixed.put_u16_le(self.code);
+            fixed.put_u64_le(self.call);
+            fixed.put_u32_le(self.load);
+            fixed.put_u32_le(self.retry_after_ms);
+            fixed.put_u8(self.health as u8);
+            fixed.put_u8(answerer.len() as u8);
+            fixed.put_u16_le(headers.len() as u16);
+        });
+        out.extend_from_slice(answerer);
+        out.extend_from_slice(headers);
     }
 
     /// Appends the whole frame to `out`, body included.
@@ -646,6 +650,15 @@ impl<'a> Data<'a> {
         self.encode_head(self.body.len(), out);
         out.put_slice(self.body);
     }
+}
+
+/// Appends the `LEN` bytes that `write` puts into a slice. There each field is one store, while `BytesMut` makes two
+/// function calls for it.
+#[inline]
+fn put_fixed<const LEN: usize>(out: &mut BytesMut, write: impl FnOnce(&mut [u8])) {
+    let mut fixed = [0; LEN];
+    write(&mut fixed);
+    out.extend_from_slice(&fixed);
 }
 
 /// Appends the start that data, credit and cancel frames share. `rest` is the number of bytes that follow it.

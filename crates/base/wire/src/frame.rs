@@ -1,4 +1,4 @@
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use serde::Serialize;
 
 use crate::{Control, DecodeError, MAX_CONTROL, codec};
@@ -57,10 +57,11 @@ pub struct FrameHeader {
 
 impl FrameHeader {
     /// Appends the header to `out`.
+    #[inline]
     pub fn encode(self, out: &mut BytesMut) {
         debug_assert!(u32::try_from(self.len).is_ok(), "bodies are bounded far below 4 GiB");
-        out.put_u32_le(self.len as u32);
-        out.put_u8(self.kind as u8);
+        out.extend_from_slice(&(self.len as u32).to_le_bytes());
+        out.extend_from_slice(&[self.kind as u8]);
     }
 }
 

@@ -114,7 +114,8 @@ impl CallSpec<'_> {
             open.send_rest(&self.body).await;
             match open.result().await {
                 Ok(reply) => return Ok(reply),
-                Err(error) => self.prepare_retry(client, open, error, &mut delay, maybe_executed).await?,
+                // Boxed, so that its timers do not enlarge the future of every call.
+                Err(error) => Box::pin(self.prepare_retry(client, open, error, &mut delay, maybe_executed)).await?,
             }
         }
     }

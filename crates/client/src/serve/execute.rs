@@ -78,7 +78,8 @@ where
     let shared = Arc::downgrade(shared);
     Box::new(move |procedure, call| {
         let Some(shared) = shared.upgrade() else { return };
-        tokio::spawn(work(Arc::clone(&handler), procedure, shared, call));
+        // Boxed, because tokio copies a future seven times on the way into its task, and this one has over 2 kB.
+        tokio::spawn(Box::pin(work(Arc::clone(&handler), procedure, shared, call)));
     })
 }
 
