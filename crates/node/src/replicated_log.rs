@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use sinew_access::{Invite, SharedAccess};
 use sinew_connection::Channel;
@@ -94,10 +94,9 @@ pub(crate) fn start(log: &Log, streams: &Streams, realm: &Realm, health: &Health
 pub(crate) fn check_leader(streams: &Streams, pubsub: &PubSub, health: &Health) {
     let outage = streams.outage();
     let pubsub = pubsub.clone();
-    let started = Instant::now();
     health.probe("store leader", Scope::Store, move || {
         let since = outage.borrow().map(|outage| outage.since);
-        match since.or_else(|| pubsub.intake().is_in_doubt().then_some(started)) {
+        match since.into_iter().chain(pubsub.intake().in_doubt_since()).min() {
             Some(since) if since.elapsed() >= Outage::GRACE => {
                 Err("this node reaches no leader of the store".to_owned())
             }

@@ -12,8 +12,10 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+use std::time::Instant;
 
 use parking_lot::Mutex;
+use sinew_connection::clock;
 use sinew_core::{Batch, Budget};
 use sinew_wire::entry::exceeds;
 use sinew_wire::stream::TOO_LARGE;
@@ -46,6 +48,7 @@ pub struct Intake {
     blocked: Mutex<Waiters>,
     is_stalled: AtomicBool,
     is_in_doubt: AtomicBool,
+    in_doubt_since: Mutex<Option<Instant>>,
     topics: Mutex<Arc<StoredTopics>>,
     totals: Arc<Totals>,
     budget: Arc<Budget>,
@@ -115,6 +118,7 @@ impl Intake {
             blocked: Mutex::default(),
             is_stalled: AtomicBool::new(false),
             is_in_doubt: AtomicBool::new(false),
+            in_doubt_since: Mutex::new(None),
             topics: Mutex::default(),
             totals: Arc::default(),
             budget,
@@ -228,6 +232,11 @@ impl Intake {
         self.is_in_doubt.load(Relaxed)
     }
 
+    /// When the present doubt began.
+    pub fn in_doubt_since(&self) -> Option<Instant> {
+        *self.in_doubt_since.lock()
+    }
+
     /// The memory of all messages that wait.
     pub fn bytes(&self) -> usize {
         self.totals.bytes.load(Relaxed)
@@ -244,6 +253,8 @@ impl Intake {
     }
 
     pub(crate) fn set_topics(&self, topics: Arc<StoredTopics>) {
+        let since = topics.is_in_doubt.then(|| self.in_doubt_since().unwrap_or_else(clock::now));
+        *self.in_doubt_since.lock() = since;
         self.is_in_doubt.store(topics.is_in_doubt, Relaxed);
         *self.topics.lock() = topics;
 
