@@ -4,6 +4,8 @@ import json
 from collections.abc import Awaitable, Callable
 
 import nats
+import pytest
+from nats.js.errors import APIError
 
 from mqtt_client import Client
 from nats_support import connect, curl, settle
@@ -44,6 +46,25 @@ async def test_nats_gets_live_and_stored_arrays(mesh: list[Node], connect: Calla
         assert [message.data for message in await consumer.fetch(1, PATIENCE)] == [LISTS]
 
 
+async def test_jetstream_lists_a_key_that_json_cannot_hold(mesh: list[Node], connect: Callable[..., Awaitable[nats.NATS]], name: str) -> None:
+    jetstream = (await connect(mesh[1])).jetstream()
+    mesh[0].sinew("kv", "create", name)
+    for key, sample in (("a", "mask"), ("b", "alone"), ("c", "mask")):
+        publish(mesh[0], f"$kv.{name}.{key}", sample, "--level=durable")
+    raw = (SAMPLES / "mask").read_bytes()
+
+    bucket = await jetstream.key_value(name)
+    assert await bucket.keys() == ["a", "b", "c"]
+    assert [entry.value for entry in await bucket.history("c")] == [raw]
+
+    ordered = await jetstream.subscribe(f"$KV.{name}.>", stream=f"KV_{name}", ordered_consumer=True)
+    messages = [await ordered.next_msg(PATIENCE) for _ in range(3)]
+    assert [(message.data, "Sinew-Unreadable" in (message.headers or {})) for message in messages] == [(raw, True), (LISTS, False), (raw, True)]
+
+    with pytest.raises(APIError, match="JSON cannot hold"):
+        await jetstream.get_msg(f"KV_{name}", 1, subject=f"$KV.{name}.>", next=True)
+
+
 def rows(output: bytes) -> list[dict[str, object]]:
     return [json.loads(line) for line in output.splitlines()]
 
@@ -57,6 +78,7 @@ def test_listings_have_a_key_that_json_cannot_hold(mesh: list[Node], name: str) 
     for alone, mask in (rows(node.sinew("kv", "ls", name, "--json").stdout), curl(node, f"/kv/{name}").json()["keys"]):
         assert alone["value"] == LISTS.decode()
         assert "infinity" in str(mask["unreadable"])
+    assert [row["arrays"] for row in curl(node, f"/streams/{name}/messages").json()["messages"]] == [True, True]
     assert b"infinity" in node.sinew("kv", "history", f"{name}/mask").stdout
     assert curl(node, f"/kv/{name}/alone").body == LISTS
     assert curl(node, f"/kv/{name}/mask").status == 406

@@ -1,12 +1,14 @@
 //! Arrays reach the clients that read them unchanged, and all others as JSON.
 
+use std::time::Duration;
+
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use sinew_client::arrays::{self, Array};
 use sinew_client::streams::{ReadEvent, Start, StreamConfig};
-use sinew_client::{AppError, CallError, Client, Event, Executed, Mark, Request, Response, Subscription};
+use sinew_client::{AppError, CallError, Client, Event, Executed, Request, Response, Subscription};
 use sinew_tests::{Cluster, Launch, Node, PATIENCE, fetch, sinew, soon};
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -182,7 +184,7 @@ async fn items_are_converted_in_both_directions_and_keep_their_order() -> Result
         let lengths = [1, 300_000, 0, 70_000, 2];
         let send = async {
             for len in lengths {
-                items.send_marked(payload_of(&bytes(len))?, Some(Mark::Arrays)).await?;
+                items.send_json(&bytes(len)).await?;
                 items.send(vec![b'x'; len]).await?;
             }
             anyhow::Ok(())
@@ -196,7 +198,7 @@ async fn items_are_converted_in_both_directions_and_keep_their_order() -> Result
         };
         soon("the items", async { tokio::try_join!(send, receive) }).await??;
 
-        items.send_marked(payload_of(&mask())?, Some(Mark::Arrays)).await?;
+        items.send_json(&mask()).await?;
         let end = soon("the end", answers.next()).await?.context("an error")?;
         ensure!(format!("{end:?}").contains("infinity"), "{end:?}");
     }
@@ -223,8 +225,11 @@ async fn stored_arrays_stay_arrays_and_other_readers_get_lists() -> Result<()> {
     ensure!(converted.1 == 1 && converted.0.len() == 2 && lists(Ok(converted.0[0].clone()))? == frame_as_lists());
 
     let bucket = reader.bucket("models").await?;
-    bucket.put("frame", payload_of(&frame())?).marked(Some(Mark::Arrays)).await?;
-    bucket.put("mask", payload_of(&mask())?).marked(Some(Mark::Arrays)).await?;
+    bucket.put_json("frame", &frame()).await?;
+    reader.transaction().put(bucket.put_json("mask", &mask())).commit().await?;
+    ensure!(bucket.put_json("nan", &f32::NAN).await.is_err() && bucket.get("nan").await?.is_none());
+    ensure!(bucket.get("mask").await?.context("a value")?.json::<Array<f32>>()? == mask());
+    ensure!(plain.bucket("models").await?.get("frame").await?.context("a value")?.json::<Frame>()? == frame());
     ensure!(plain.bucket("models").await?.get("mask").await.is_err());
 
     let shown = sinew(&["kv", "get", "models/frame", "--server", &node.url("tls")]).await?.stdout;
@@ -253,8 +258,8 @@ async fn a_job_that_json_cannot_hold_goes_to_a_worker_that_reads_arrays() -> Res
     let node = Node::start(&[]).await?;
     let (reader, plain) = clients(&node, &node).await?;
     let queue = reader.queue("work").await?;
-    queue.push(payload_of(&mask())?).header("Sinew-Kind", "arrays").await?;
-    queue.push(payload_of(&frame())?).header("Sinew-Kind", "arrays").await?;
+    queue.push_json(&mask()).await?;
+    queue.push_json(&frame()).await?;
 
     let mut worker = plain.queue("work").await?.messages().await?;
     let job = soon("a job", worker.next()).await?.context("the worker has ended")?;
@@ -263,6 +268,11 @@ async fn a_job_that_json_cannot_hold_goes_to_a_worker_that_reads_arrays() -> Res
     drop(worker);
 
     let job = soon("a job", queue.messages().await?.next()).await?.context("the worker has ended")?;
+    ensure!(job.json::<Array<f32>>()? == mask());
+
+    let ticks = reader.queue("ticks").await?;
+    ticks.schedule_json("tick", &mask()).every(Duration::from_secs(1)).await?;
+    let job = soon("a tick", ticks.messages().await?.next()).await?.context("the worker has ended")?;
     ensure!(job.json::<Array<f32>>()? == mask());
     Ok(())
 }

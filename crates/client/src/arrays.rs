@@ -22,7 +22,7 @@ pub use crate::json::array::{Array, ShapeError};
 pub use crate::json::element::Element;
 
 /// Parses a payload as [`Message::json`](crate::Message::json) does. A client with [`Builder::arrays`](crate::Builder::arrays)
-/// needs it for the items of a stream and the values of a bucket.
+/// needs it for the items of a call and the answers to a call to all.
 ///
 /// # Errors
 /// The payload is no valid value for a `T`.

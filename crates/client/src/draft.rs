@@ -1,7 +1,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use serde::Serialize;
 use sinew_wire::entry::Entry;
 use sinew_wire::publish::Flags;
@@ -97,13 +97,13 @@ impl<P> Draft<P> {
     pub fn json<T: Serialize + ?Sized>(mut self, content: &T) -> Draft<Vec<u8>> {
         let (payload, mark) = crate::json::encode(content).unwrap_or_else(|error| {
             self.invalid.get_or_insert_with(|| PublishError::Encode(error.to_string()));
-            (Vec::new(), None)
+            (Bytes::new(), None)
         });
 
         if let Some((key, value)) = mark.map(Mark::header) {
             self = self.header(key, value);
         }
-        self.payload(payload)
+        self.payload(Vec::from(payload))
     }
 
     /// Adds a header. A key has 1 to 255 bytes. All headers together may have 32 KiB, counting 3 extra bytes for each.

@@ -15,7 +15,7 @@ use sinew_wire::{Mark, stable_hash};
 use self::aside::{Offered, Written};
 
 /// Writes a value, and returns its payload and mark.
-pub(crate) fn encode<T: Serialize + ?Sized>(value: &T) -> Result<(Vec<u8>, Option<Mark>), Error> {
+pub(crate) fn encode<T: Serialize + ?Sized>(value: &T) -> Result<(Bytes, Option<Mark>), Error> {
     // The second try is for a value that has the name of an array as a string. Equal values keep equal payloads.
     let mut salt = None;
     for _ in 0..2 {
@@ -27,7 +27,7 @@ pub(crate) fn encode<T: Serialize + ?Sized>(value: &T) -> Result<(Vec<u8>, Optio
 
         if arrays.is_empty() {
             let mark = Mark::for_json(&json);
-            return Ok((json, mark));
+            return Ok((json.into(), mark));
         }
         match arrays.into_payload(&json) {
             Err(ArrayError::Ambiguous) => salt = Some(stable_hash(&[&json])),
@@ -38,7 +38,7 @@ pub(crate) fn encode<T: Serialize + ?Sized>(value: &T) -> Result<(Vec<u8>, Optio
     // A type has serialized an array on its own, and has changed or reordered its name.
     let json = encode_lists(value)?;
     let mark = Mark::for_json(&json);
-    Ok((json, mark))
+    Ok((json.into(), mark))
 }
 
 /// Writes JSON. Unlike `serde_json`, it refuses NaN and infinity, which would arrive as `null`.
@@ -157,7 +157,7 @@ mod tests {
     #[test]
     fn a_float_without_a_form_in_json_is_refused_with_its_field() {
         let readings = |last| BTreeMap::from([("hall", Reading::Heat { celsius: vec![None, Some(last)] })]);
-        assert_eq!(encode(&readings(1.5)).unwrap().0, br#"{"hall":{"Heat":{"celsius":[null,1.5]}}}"#);
+        assert_eq!(encode(&readings(1.5)).unwrap().0, r#"{"hall":{"Heat":{"celsius":[null,1.5]}}}"#);
 
         for float in [f32::NAN, f32::INFINITY, f32::NEG_INFINITY] {
             let error = encode(&readings(float)).unwrap_err().to_string();
@@ -170,6 +170,15 @@ mod tests {
     fn a_wrong_value_is_refused_with_its_field() {
         let error = decode::<Reading>(&Bytes::from(r#"{"Heat":{"celsius":[1,"2"]}}"#), None).unwrap_err();
         assert!(error.to_string().starts_with("Heat.celsius[1]: invalid type"), "{error}");
+    }
+
+    #[test]
+    fn arrays_follow_a_head_of_any_length() {
+        for len in [0, 900, 950, 1_000, 5_000] {
+            let value = ("x".repeat(len), array::Array::from(vec![1.5_f32, -2.0]), array::Array::from(vec![7_u8]));
+            let (payload, mark) = encode(&value).unwrap();
+            assert_eq!(decode::<(String, array::Array<f32>, array::Array<u8>)>(&payload, mark).unwrap(), value);
+        }
     }
 
     #[test]

@@ -60,16 +60,6 @@ test('a missing node is listed once, and a cut-off node says so', () => {
   assert.deepEqual(memberAlarms(frame, mesh).map(({ key }) => key), ['cut off', 'missing']);
 });
 
-test('a missing node is not lost again until it has been back', () => {
-  const mesh = { missing: [{ node: 'a', name: null }], cut_off: false };
-  let frame;
-  const shown = (state) => {
-    frame = withMissing({ nodes: state ? [{ node: 'a', state }] : [] }, mesh, frame);
-    return frame.nodes.map((node) => (node.missing ? 'missing' : node.state)).join();
-  };
-  assert.deepEqual(['lost', null, 'lost', 'lost', null, 'up', 'lost'].map(shown), ['lost', 'missing', 'missing', 'missing', 'missing', 'up', 'lost']);
-});
-
 test('a node that has left is named for ten minutes, or until it is back', () => {
   const departures = watchDepartures();
   const at = (seconds, state) => departures({ time_ms: seconds * 1000, nodes: state ? [{ node: 'a', name: 'edge', state }] : [] });
@@ -83,6 +73,11 @@ test('a node that has left is named for ten minutes, or until it is back', () =>
 test('a key is not edited if the node could not show its headers as they are', () => {
   assert.ok(!obstacle('text', { headers: { Signature: 'a b' } }));
   assert.match(obstacle('text', { headers: { Signature: 'a b' }, headers_altered: true }), /would damage a header/);
+});
+
+test('a key with arrays is not edited', () => {
+  assert.match(obstacle('[1.5]', { headers: {}, arrays: true }), /plain lists/);
+  assert.match(obstacle('', { headers: {}, arrays: true, unreadable: 'an array has NaN' }), /has NaN/);
 });
 
 test('an alarm links only to a page that the login may read', (context) => {

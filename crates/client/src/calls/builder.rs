@@ -314,7 +314,7 @@ impl CallBuilder {
     }
 
     /// The body for this argument, and the call with the body's mark.
-    pub(crate) fn with_json<T: Serialize + ?Sized>(self, argument: &T) -> Result<(Self, Vec<u8>), CallError> {
+    pub(crate) fn with_json<T: Serialize + ?Sized>(self, argument: &T) -> Result<(Self, Bytes), CallError> {
         let (body, mark) = json::encode(argument).map_err(|error| CallError::Encode(error.to_string()))?;
         let call = match mark.map(Mark::header) {
             Some((key, value)) => self.header(key, value),

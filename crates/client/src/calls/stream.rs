@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
+use serde::Serialize;
 use sinew_wire::call::{AnsweredBy, GatheredItem, Status};
 use sinew_wire::{Headers, Mark, PeerId};
 
@@ -140,6 +141,15 @@ impl CallSender {
     /// [`SendError::TooLarge`], or [`SendError::Ended`] if the call is over. [`Answers`] has its outcome.
     pub async fn send(&mut self, item: impl Into<Bytes> + Send) -> Result<(), SendError> {
         self.send_marked(item.into(), None).await
+    }
+
+    /// Like [`CallSender::send`], for a value that is sent as JSON. Its [arrays](crate::arrays) travel as raw bytes.
+    ///
+    /// # Errors
+    /// Those of [`CallSender::send`], and [`SendError::Encode`].
+    pub async fn send_json<T: Serialize + Sync + ?Sized>(&mut self, item: &T) -> Result<(), SendError> {
+        let (item, mark) = crate::json::encode(item).map_err(|error| SendError::Encode(error.to_string()))?;
+        self.send_marked(item, mark).await
     }
 
     /// Like [`CallSender::send`], for the bindings of other languages.

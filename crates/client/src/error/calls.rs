@@ -301,7 +301,7 @@ pub enum SendError {
         /// [`Builder::max_call_bytes`](crate::Builder::max_call_bytes).
         limit: usize,
     },
-    /// The item has arrays that JSON cannot hold, and the client's node is older than release 0.3.0.
+    /// The item cannot be serialized, or it has arrays that JSON cannot hold and the client's node is of release 0.2.0.
     #[error("cannot encode the item as JSON: {0}")]
     Encode(String),
 }

@@ -9,6 +9,9 @@ use std::thread::LocalKey;
 use bytes::Bytes;
 use sinew_wire::arrays::{self, ArrayError, Dtype, Payload};
 
+/// The room before the data of the first array. A head that fits there saves a copy of all data.
+const HEADROOM: usize = 1024;
+
 thread_local! {
     static WRITTEN: RefCell<Option<Written>> = const { RefCell::new(None) };
     static OFFERED: RefCell<Option<Offered>> = const { RefCell::new(None) };
@@ -36,6 +39,7 @@ pub(super) struct Written {
     /// Only the JSON is of interest.
     skips_data: bool,
     arrays: Vec<(Dtype, Vec<usize>)>,
+    /// [`HEADROOM`], and the data of all arrays.
     data: Vec<u8>,
 }
 
@@ -57,6 +61,7 @@ impl Written {
             let name = format!("{}{}", written.prefix(), written.arrays.len());
             written.arrays.push((dtype, shape.to_vec()));
             if !written.skips_data {
+                written.data.resize(written.data.len().max(HEADROOM), 0);
                 write(&mut written.data);
             }
             Some(name)
@@ -67,11 +72,13 @@ impl Written {
         self.arrays.is_empty()
     }
 
-    pub(super) fn into_payload(self, json: &[u8]) -> Result<Vec<u8>, ArrayError> {
+    pub(super) fn into_payload(mut self, json: &[u8]) -> Result<Bytes, ArrayError> {
         let described: Vec<_> = self.arrays.iter().map(|(dtype, shape)| (*dtype, &shape[..])).collect();
-        let mut payload = arrays::head(json, None, &self.prefix(), &described)?;
-        payload.extend_from_slice(&self.data);
-        Ok(payload)
+        let head = arrays::head(json, None, &self.prefix(), &described)?;
+
+        let start = HEADROOM.saturating_sub(head.len());
+        self.data.splice(start..HEADROOM, head);
+        Ok(Bytes::from(self.data).slice(start..))
     }
 
     fn prefix(&self) -> String {

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use futures::{Stream, StreamExt};
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 use sinew_connection::clock;
 use sinew_wire::call::Flags;
@@ -328,6 +329,15 @@ impl ItemSender {
     /// The caller did not ask for a stream, the item is too large, or the call has ended.
     pub async fn send(&mut self, item: impl Into<Bytes> + Send) -> Result<(), SendError> {
         self.send_marked(item.into(), None).await
+    }
+
+    /// Like [`ItemSender::send`], for a value that is sent as JSON. Its [arrays](crate::arrays) travel as raw bytes.
+    ///
+    /// # Errors
+    /// Those of [`ItemSender::send`], and [`SendError::Encode`].
+    pub async fn send_json<T: Serialize + Sync + ?Sized>(&mut self, item: &T) -> Result<(), SendError> {
+        let (item, mark) = json::encode(item).map_err(|error| SendError::Encode(error.to_string()))?;
+        self.send_marked(item, mark).await
     }
 
     /// Like [`ItemSender::send`], for the bindings of other languages.

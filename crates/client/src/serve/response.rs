@@ -26,7 +26,7 @@ impl Response {
     pub fn json<T: Serialize + ?Sized>(result: &T) -> Result<Self, AppError> {
         let (body, mark) = crate::json::encode(result)?;
         let headers = mark.map_or(&[][..], Mark::encoded).into();
-        Ok(Self { body: body.into(), headers })
+        Ok(Self { body, headers })
     }
 
     /// Adds a header, within the limits of [`CallBuilder::header`](crate::CallBuilder::header).

@@ -6,6 +6,8 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, StreamExt};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use sinew_topic::validate_topic;
 use sinew_wire::Mark;
 use sinew_wire::stream::{
@@ -21,6 +23,7 @@ use super::scope::scope_of;
 use super::staleness::check_copy;
 use crate::client::Client;
 use crate::publisher::marked_entry;
+use crate::{PublishError, json};
 
 /// A stream that keeps the last values of each key. A key has the form of a topic, such as `lamp.7`.
 ///
@@ -79,6 +82,14 @@ pub struct Entry {
 }
 
 impl Entry {
+    /// Parses the value, as [`Message::json`](crate::Message::json) does.
+    ///
+    /// # Errors
+    /// The value is no valid JSON for a `T`.
+    pub fn json<T: DeserializeOwned>(&self) -> serde_json::Result<T> {
+        json::read(&self.value)
+    }
+
     fn of(message: &StoredMessage, is_stale: bool) -> Self {
         Self {
             is_stale,
@@ -142,10 +153,23 @@ impl Bucket {
         Put {
             bucket: self.clone(),
             key: key.to_owned(),
-            value: value.as_ref().to_vec(),
+            value: Ok(Bytes::copy_from_slice(value.as_ref())),
             options: StoreOptions::default(),
             mark: None,
             purges: false,
+        }
+    }
+
+    /// Like [`Bucket::put`], for a value that is written as [`Draft::json`](crate::Draft::json) does. Read it with
+    /// [`Entry::json`].
+    ///
+    /// # Errors
+    /// Those of [`Bucket::put`], and [`PublishError::Encode`].
+    pub fn put_json<T: Serialize + ?Sized>(&self, key: &str, value: &T) -> Put {
+        let put = self.put(key, []);
+        match json::encode(value) {
+            Ok((value, mark)) => Put { value: Ok(value), mark, ..put },
+            Err(error) => Put { value: Err(PublishError::Encode(error.to_string())), ..put },
         }
     }
 
@@ -317,7 +341,7 @@ impl Bucket {
 pub struct Put {
     bucket: Bucket,
     key: String,
-    value: Vec<u8>,
+    value: Result<Bytes, PublishError>,
     mark: Option<Mark>,
     options: StoreOptions,
     purges: bool,
@@ -339,11 +363,15 @@ impl Put {
     }
 
     /// Its topic, entry and options, for a transaction.
-    pub(super) fn as_part(&self) -> Result<(String, sinew_wire::entry::Entry<'_>, StoreOptions), Rejection> {
+    pub(super) fn as_part(&self) -> Result<(String, sinew_wire::entry::Entry<'_>, StoreOptions), StreamError> {
         if self.purges {
-            return Err(Rejection::Invalid("a transaction can delete a key, but not purge it".to_owned()));
+            return Err(Rejection::Invalid("a transaction can delete a key, but not purge it".to_owned()).into());
         }
-        Ok((self.bucket.topic(&self.key)?, marked_entry(&self.value, self.mark), self.options))
+        Ok((self.bucket.topic(&self.key)?, self.entry()?, self.options))
+    }
+
+    fn entry(&self) -> Result<sinew_wire::entry::Entry<'_>, PublishError> {
+        Ok(marked_entry(self.value.as_ref().map_err(Clone::clone)?, self.mark))
     }
 
     /// Deletes the key after this time, unless it is written again.
@@ -365,7 +393,7 @@ impl IntoFuture for Put {
                 check_kind(&info, StreamKind::Bucket)?;
                 client.check_purge(history.insert(scope_of(&info, std::slice::from_ref(&topic)))).await?;
             }
-            let entry = marked_entry(&self.value, self.mark);
+            let entry = self.entry()?;
             let revision = client.shared().store(&topic, &entry, self.options).await?.await?.seq;
             if let Some(history) = history {
                 client.purge_range(&history, 1..=revision.saturating_sub(1), u64::MAX).await?;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use serde::Serialize;
 use sinew_wire::stream::{QUEUE_CONSUMER, StreamConfig, job_topic};
 
 use super::error::StreamError;
@@ -53,6 +54,12 @@ impl Queue {
     pub fn push(&self, payload: impl AsRef<[u8]>) -> Push {
         let draft = self.client.message(job_topic(&self.name, None)).payload(payload.as_ref().to_vec());
         Push { draft, delay_ms: 0 }
+    }
+
+    /// Like [`Queue::push`], for a value that is written as [`Draft::json`] does. A worker reads it with
+    /// [`json`](crate::Message::json).
+    pub fn push_json<T: Serialize + ?Sized>(&self, job: &T) -> Push {
+        Push { draft: self.client.message(job_topic(&self.name, None)).json(job), delay_ms: 0 }
     }
 
     /// Removes a job that waits or runs, and returns whether there was one. This needs the permission `manage`.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use serde::Serialize;
 use sinew_connection::clock;
 use sinew_wire::stream::{
     BadSchedule, Operation, Rejection, Request, Response, Schedule, ScheduleInfo, SchedulePage, Timing, job_topic,
@@ -33,6 +34,12 @@ impl Queue {
     pub fn schedule(&self, name: impl Into<String>, payload: impl AsRef<[u8]>) -> Scheduling {
         let draft = self.client.message(job_topic(&self.name, None)).payload(payload.as_ref().to_vec());
         Scheduling { queue: self.name.clone(), name: name.into(), draft, every: None, cron: None, time_zone: None }
+    }
+
+    /// Like [`Queue::schedule`], for a value that is written as [`Draft::json`] does.
+    pub fn schedule_json<T: Serialize + ?Sized>(&self, name: impl Into<String>, job: &T) -> Scheduling {
+        let scheduling = self.schedule(name, []);
+        Scheduling { draft: scheduling.draft.json(job), ..scheduling }
     }
 
     /// All its schedules, sorted by name.

@@ -126,7 +126,8 @@ impl Aggregate {
         self.nodes.set_name(node, name);
     }
 
-    /// Lists a node that failed before it sent any state, as happens when the view opens after the failure.
+    /// Lists a node that failed before it sent any state, as happens when the view opens after the failure. A
+    /// node whose listing as lost has ended is not listed again for the same failure.
     pub fn add_lost(&mut self, peer: PeerId, since: Instant) {
         self.nodes.add_lost(peer, since);
     }

@@ -31,6 +31,9 @@ const HISTORY: usize = 32;
 #[derive(Debug, Default)]
 pub(crate) struct Nodes {
     nodes: HashMap<PeerId, TrackedNode>,
+    /// When the listing of each lost node has ended, unless it has reported since. The membership notices a failure
+    /// later than the reports end, and must not list the node again. Beyond [`MAX_NODES`], the oldest is forgotten.
+    expired: HashMap<PeerId, Instant>,
     refused: u64,
 }
 
@@ -72,6 +75,7 @@ impl Nodes {
             self.refused += 1;
             return None;
         }
+        self.expired.remove(&from);
         self.nodes.insert(from, TrackedNode::new(from, state, now));
         None
     }
@@ -114,7 +118,7 @@ impl Nodes {
     }
 
     pub(crate) fn add_lost(&mut self, peer: PeerId, since: Instant) {
-        if self.nodes.len() < MAX_NODES {
+        if self.nodes.len() < MAX_NODES && !self.expired.contains_key(&peer) {
             let lost = || TrackedNode { gone: Some(since), ..TrackedNode::new(peer, State::default(), since) };
             self.nodes.entry(peer).or_insert_with(lost);
         }
@@ -140,11 +144,20 @@ impl Nodes {
     }
 
     fn sweep(&mut self, now: Instant) {
-        self.nodes.retain(|_, known| match known.status(now) {
-            (NodeState::Up, _) => true,
-            (NodeState::Lost, since) => since <= LIST_LOST,
+        self.nodes.retain(|peer, known| match known.status(now) {
+            (NodeState::Lost, since) if since > LIST_LOST => {
+                self.expired.insert(*peer, now);
+                false
+            }
+            (NodeState::Up | NodeState::Lost, _) => true,
             (NodeState::Leaving, since) => since <= LIST_LEAVING,
         });
+
+        while self.expired.len() > MAX_NODES
+            && let Some((_, oldest)) = self.expired.iter().map(|(peer, at)| (*at, *peer)).min()
+        {
+            self.expired.remove(&oldest);
+        }
     }
 
     /// Among the nodes that are lost or leaving, removes the one that has been silent the longest. Returns false if all

@@ -173,7 +173,9 @@ async fn start_of(call: &Call<'_>, stream: &StreamDetails, config: &ConsumerConf
     if let Some(start) = config.start() {
         return Ok(start);
     }
-    let last = call.log.store.select(scope_in(stream, config.filter()), Which::Last(stream.last.0)).await?;
+    // Only its number is needed, so it must not fail for its arrays.
+    let store = call.log.store.reading_arrays(true);
+    let last = store.select(scope_in(stream, config.filter()), Which::Last(stream.last.0)).await?;
     Ok(Start::Seq(last.map_or(stream.last.0 + 1, |message| message.seq)))
 }
 

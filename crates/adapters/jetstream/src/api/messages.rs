@@ -14,7 +14,7 @@ use super::call::{Answer, Call, success};
 use crate::catalog::Entry;
 use crate::format::error::{ApiError, NO_MESSAGE, NO_STREAM};
 use crate::format::get::{GetRequest, filter_of};
-use crate::format::message::{Stored, status};
+use crate::format::message::{Stored, UNREADABLE, status};
 use crate::format::{json, time};
 use crate::log::{Log, for_nats, scope, scope_in};
 use crate::port::Inbox;
@@ -31,7 +31,10 @@ impl GetRequest {
             None if subject.is_empty() => call.log.store.select(scope, Which::Numbers(vec![self.seq])).await,
             None => Box::pin(call.log.store.next(scope, Start::Seq(self.seq))).await,
         };
-        for_nats(found?).next().ok_or_else(ApiError::no_message)
+        match found? {
+            Some(message) if message.has_arrays() => Err(Rejection::Invalid(UNREADABLE.to_owned()).into()),
+            found => for_nats(found).next().ok_or_else(ApiError::no_message),
+        }
     }
 }
 

@@ -4,11 +4,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use sinew_nats::header_block;
-use sinew_wire::Headers;
 use sinew_wire::stream::StoredRun;
+use sinew_wire::{Headers, arrays};
 
 use super::publish::{KV_OPERATION, MARKER_REASON, MESSAGE_ID, TTL};
 use super::time;
+
+/// Why a message has its raw payload. A gap would not do: the clients of a bucket see no headers, and they end a listing
+/// only at its last message.
+pub(crate) const UNREADABLE: &str = "JSON cannot hold the arrays of this message";
 
 #[derive(Debug, Clone)]
 pub(crate) struct Stored {
@@ -59,6 +63,7 @@ impl Stored {
         };
         let id = std::str::from_utf8(&self.id).ok().filter(|id| !id.is_empty() && stored.get(MESSAGE_ID).is_none());
         implied.extend(id.map(|id| (MESSAGE_ID, id)));
+        implied.extend(arrays::is_marked(&self.headers).then_some(("Sinew-Unreadable", UNREADABLE)));
         implied.extend(more);
         header_block("", stored, &implied)
     }

@@ -87,6 +87,7 @@ impl MqttCodec {
     /// [`Self::follow_store`], if the leader tells one.
     pub fn take_page(&mut self, page: Option<Page>, now: Instant) {
         let Some(tracker) = &mut self.outbound.tracker else { return };
+        self.outbound.encoder.has_gap |= page.as_ref().is_some_and(|page| page.has_unreadable);
         self.outbound.encoder.has_gap |= tracker.take_page(page, &self.subscriptions, now);
 
         // The node may be cut off, and its backup then still has these fingerprints.

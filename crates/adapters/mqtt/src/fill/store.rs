@@ -117,6 +117,8 @@ pub struct Page {
     pub at_end: bool,
     /// Whether the stream has removed nothing since [`Read::from_ms`].
     pub is_whole: bool,
+    /// Whether it lacks a message because JSON cannot hold its arrays.
+    pub has_unreadable: bool,
     /// The parts of [`Read::shares`] that no other session fills.
     pub shares: Vec<Share>,
     /// Pays for the messages.

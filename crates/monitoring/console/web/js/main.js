@@ -85,7 +85,7 @@ function repaint() {
 
 function take(received) {
   const mesh = site.mesh(received);
-  const next = withMissing(received, mesh, frame);
+  const next = withMissing(received, mesh);
   frame = next;
   doubt = mesh ? null : 'Whether a node is missing is not known. "sinew check" names missing nodes.';
   updateNames(next.nodes ?? []);

@@ -20,14 +20,10 @@ const silent = ({ node, name, region, state, totals, dropped }) => ({ node, name
 
 /**
  * Adds the missing nodes to a frame, and takes the last figures from the lost ones.
- * @param {any} frame @param {Mesh} [mesh] @param {any} [before] the result for the previous frame
+ * @param {any} frame @param {Mesh} [mesh]
  */
-export function withMissing(frame, mesh, before) {
-  // A frame lists a lost node for a minute after its last report, and then again until a minute after it was declared
-  // dead. The second listing is no news.
-  const wasMissing = new Set(before?.nodes.filter((node) => node.missing).map(({ node }) => node));
-  const news = (frame.nodes ?? []).filter(({ node, state }) => state !== 'lost' || !wasMissing.has(node));
-  const nodes = news.map((node) => (node.state === 'lost' ? { ...silent(node), heard_ms: node.heard_ms } : node));
+export function withMissing(frame, mesh) {
+  const nodes = (frame.nodes ?? []).map((node) => (node.state === 'lost' ? { ...silent(node), heard_ms: node.heard_ms } : node));
   const listed = new Set(nodes.map(({ node }) => node));
   const missing = (mesh?.missing ?? []).filter(({ node }) => !listed.has(node));
   return { ...frame, nodes: [...nodes, ...missing.map((node) => ({ ...node, state: 'lost', missing: true }))] };

@@ -136,6 +136,22 @@ fn a_node_is_up_then_lost_then_gone() {
 }
 
 #[test]
+fn a_crashed_node_is_listed_once_for_each_crash() {
+    let mut realm = Realm::new();
+    for start in [0, 200_000] {
+        realm.state(2, state(start), start);
+        let declared_dead = realm.at(start + 10_000);
+        realm.aggregate.gone(peer(2), declared_dead);
+
+        for seconds in 10..150 {
+            realm.aggregate.add_lost(peer(2), declared_dead);
+            let listed = (seconds <= 62).then_some(NodeState::Lost);
+            assert_eq!(realm.nodes(start + seconds * 1000), listed.as_slice(), "after {seconds} s");
+        }
+    }
+}
+
+#[test]
 fn a_dead_node_is_lost_at_once_until_it_speaks() {
     let mut realm = Realm::new();
     realm.state(2, state(0), 0);

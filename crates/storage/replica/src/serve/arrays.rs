@@ -19,6 +19,9 @@ const RETRY_MS: u64 = 1_000;
 pub(super) enum Reader {
     /// A reader gets a gap.
     Stream,
+    /// It stays in the page as it is stored, because a number of missed messages would not say which they are. The
+    /// adapter that has asked knows it by its mark, and tells its client.
+    Adapter,
     /// A worker fails it, so that another may get it.
     Worker(ConsumerRef, u64),
     /// The request fails, because its response cannot show a gap.
@@ -28,7 +31,8 @@ pub(super) enum Reader {
 impl Reader {
     pub(super) fn of(request: &Request) -> Self {
         match request {
-            Request::Fetch(_) | Request::FetchPages(..) | Request::Scan(_) => Self::Stream,
+            Request::Fetch(_) | Request::FetchPages(..) => Self::Stream,
+            Request::Scan(_) => Self::Adapter,
             Request::Pull(pull) => Self::Worker(pull.consumer.clone(), pull.worker),
             _ => Self::Lookup,
         }
@@ -37,6 +41,7 @@ impl Reader {
     pub(super) fn of_errand(errand: &Errand) -> Self {
         match errand {
             Errand::Read(request) => Self::of(request),
+            // Release 0.2.0 would pass the raw payload on to an MQTT client.
             Errand::FetchMarked(_) | Errand::FetchFew(..) => Self::Stream,
             Errand::Take(pull, _)
             | Errand::Propose(Item::Pull(pull))
@@ -48,7 +53,7 @@ impl Reader {
     /// Reports a message that is missing from an answer. Returns the errand that fails it, or the request's rejection.
     pub(super) fn miss(&self, client: PeerId, seq: u64, error: String) -> Result<Option<Errand>, Rejection> {
         match self {
-            Self::Stream => Ok(None),
+            Self::Stream | Self::Adapter => Ok(None),
             Self::Worker(consumer, worker) => {
                 let verdict = Verdict::Retry(Some(RETRY_MS));
                 let failure = Operation::Fail { consumer: consumer.clone(), worker: *worker, seq, verdict, error };
@@ -81,7 +86,7 @@ pub(super) fn page_as_json(
     room: Room,
     mut send: impl FnMut(Errand),
 ) -> bool {
-    let (missed, is_cut) = convert_page(answer, room);
+    let (missed, is_cut) = convert_page(answer, room, matches!(reader, Reader::Adapter));
     for (seq, error) in missed {
         tracing::debug!(seq, %error, "a reader of JSON misses a stored message");
         match reader.miss(client, seq, format!("this client reads no arrays, and cannot get message {seq}: {error}")) {
@@ -92,7 +97,7 @@ pub(super) fn page_as_json(
     is_cut
 }
 
-fn convert_page(answer: &mut Answer, room: Room) -> (Vec<(u64, ArrayError)>, bool) {
+fn convert_page(answer: &mut Answer, room: Room, keeps_all: bool) -> (Vec<(u64, ArrayError)>, bool) {
     let mut missed = Vec::new();
     let (Response::Page(page) | Response::Counted(page, _)) = &mut answer.response else { return (missed, false) };
     let mut rest = &answer.entries[..];
@@ -118,10 +123,14 @@ fn convert_page(answer: &mut Answer, room: Room) -> (Vec<(u64, ArrayError)>, boo
                 end = Some(seq);
                 break 'runs;
             }
-            if let Err(error) = converted {
-                missed.push((seq, error));
-                continues = false;
-                continue;
+            match converted {
+                Ok(()) => {}
+                Err(_) if keeps_all => entry.encode(&mut out),
+                Err(error) => {
+                    missed.push((seq, error));
+                    continues = false;
+                    continue;
+                }
             }
 
             let bytes = out.len() - start;

@@ -94,7 +94,8 @@ impl Caller {
         if !self.reads_arrays && arrays::has_arrays(&answer) {
             let reader = reader();
             // The counts of a scan are those of the whole page.
-            let may_end_early = matches!((&reader, &answer.response), (Reader::Stream, Response::Page(_)));
+            let may_end_early =
+                matches!((&reader, &answer.response), (Reader::Stream | Reader::Adapter, Response::Page(_)));
             let fail = |errand| self.context.router.send(errand, Bytes::new(), Reply::unheard());
             arrays::page_as_json(
                 &mut answer,
@@ -195,7 +196,7 @@ impl Caller {
     /// A page whose runs show their marks. It checks no permission, so only the node may read its result.
     pub(super) async fn fetch_marked(&self, fetch: &Fetch) -> Result<(Response, Bytes), Rejection> {
         let answer = self.send(Errand::FetchMarked(fetch.clone()), Bytes::new()).await;
-        self.readable(answer, || Reader::Stream)
+        self.readable(answer, || Reader::Adapter)
     }
 
     /// Boxed, so that an append does not pay for its size, and other crates do not compile it again.

@@ -68,8 +68,13 @@ pub(super) async fn get(store: &StoreClient, context: &Context, asked: Asked) ->
     if Conditions::of(asked.request.headers()).is_known(bucket, value.seq) {
         return Ok(marked(tagged(tag, StatusCode::NOT_MODIFIED), is_stale));
     }
-    let json = stored::converted(&value).map_err(|error| HttpError(StatusCode::NOT_ACCEPTABLE, error.to_string()))?;
-    let value = json.unwrap_or(value);
+    let value = match stored::converted(&value) {
+        Ok(json) => json.unwrap_or(value),
+        // With the tag, the client can still replace or delete exactly this revision.
+        Err(error) => {
+            return Ok(marked(tagged(tag, HttpError(StatusCode::NOT_ACCEPTABLE, error.to_string())), is_stale));
+        }
+    };
     let headers = Headers::decode(&value.headers).unwrap_or_default();
     Ok(marked(tagged(tag, message::response(headers, &value.payload, context)), is_stale))
 }

@@ -39,8 +39,8 @@ impl Shape {
 
     /// All JSON that is made of arrays counts for the size of the page, which bounds the work for one request.
     fn row(&self, message: &StoredMessage) -> Row {
-        match stored::converted(message) {
-            Ok(None) => self.unconverted_row(message),
+        let mut row = match stored::converted(message) {
+            Ok(None) => return self.unconverted_row(message),
             Ok(Some(json)) => Row { bytes: json.headers.len() + json.payload.len(), ..self.unconverted_row(&json) },
             Err(error) => {
                 let mut row = self.unconverted_row(message);
@@ -50,7 +50,9 @@ impl Shape {
                 }
                 row
             }
-        }
+        };
+        row.shown["arrays"] = true.into();
+        row
     }
 
     fn unconverted_row(&self, message: &StoredMessage) -> Row {

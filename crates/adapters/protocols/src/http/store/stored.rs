@@ -15,7 +15,7 @@ use crate::json::{Payload, time};
 
 /// The message with lists in place of its arrays. `None` if it has no arrays.
 pub(super) fn converted(stored: &StoredMessage) -> Result<Option<StoredMessage>, ArrayError> {
-    if !arrays::is_marked(&stored.headers) {
+    if !stored.has_arrays() {
         return Ok(None);
     }
 

@@ -151,8 +151,11 @@ impl Reader {
             let stream = view.sources.as_ref().and_then(|sources| sources.stream_of(&label.topic));
             !label.is_history() && stream == Some(read.stream.as_str())
         };
-        page.messages =
-            found.messages.into_iter().filter(is_news).map(|message| self.found(message, view, own)).collect();
+        let (unreadable, readable): (Vec<_>, Vec<_>) =
+            found.messages.into_iter().filter(is_news).partition(StoredMessage::has_arrays);
+
+        page.has_unreadable = !unreadable.is_empty();
+        page.messages = readable.into_iter().map(|message| self.found(message, view, own)).collect();
         Ok(())
     }
 

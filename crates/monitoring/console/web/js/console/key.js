@@ -17,6 +17,8 @@ const CHANGED = 'Somebody has changed this key meanwhile, so nothing was saved. 
 /** Why the form could not store this value again as it is. @param {string | null} text @param {any} message */
 export function obstacle(text, message) {
   if (!message) return 'This key has changed while it was read. Reload it to edit it.';
+  if (message.unreadable) return `This value cannot be shown or edited here: ${message.unreadable}.`;
+  if (message.arrays) return 'This value cannot be edited here, because saving would turn its arrays into plain lists.';
   if (text === null) return 'This value is binary, so it cannot be edited here.';
   if (text.includes('\r')) return 'This value cannot be edited here, because a browser would change its carriage returns.';
   if (message.headers_altered) return 'This key cannot be edited here, because saving would damage a header that is not plain text, or lose the type of the value.';
@@ -51,18 +53,19 @@ export function keyCard(bucket, key, changed, signal) {
     return seq === 0 ? {} : messages.find((message) => message.seq === seq);
   };
   const load = async () => {
-    const response = await send('GET', url, { also: [404], signal });
+    const response = await send('GET', url, { also: [404, 406], signal });
+    const hasValue = response.status !== 404;
     const content = new Uint8Array(response.ok ? await response.arrayBuffer() : new ArrayBuffer(0));
     const loaded = response.headers.get('etag') ?? NO_VALUE;
     const [text, message] = [textOf(content), await stored(loaded)];
     tag = loaded;
     const problem = obstacle(text, message);
     fields.hidden = save.hidden = !mayWrite || Boolean(problem);
-    remove.hidden = !mayWrite || !response.ok;
+    remove.hidden = !mayWrite || !hasValue;
     value.show(text ?? '', withoutConditions(message?.headers));
     payload.show(fields.hidden && response.ok ? content : null, message?.headers);
-    fill(figures, response.ok && message && facts({ Expires: expiry(message) }));
-    fill(why, response.ok ? mayWrite && problem : 'This key has no value.');
+    fill(figures, hasValue && message && facts({ Expires: expiry(message) }));
+    fill(why, hasValue ? (mayWrite || !response.ok) && problem : 'This key has no value.');
     await past.reset();
   };
   const write = async (method, request) => {

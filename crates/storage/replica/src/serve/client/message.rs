@@ -22,6 +22,11 @@ pub struct StoredMessage {
 }
 
 impl StoredMessage {
+    /// Whether its payload has raw arrays. For a client that reads no arrays, that means that JSON cannot hold them.
+    pub fn has_arrays(&self) -> bool {
+        sinew_wire::arrays::is_marked(&self.headers)
+    }
+
     /// Its content.
     pub fn entry(&self) -> Entry<'_> {
         Entry { id: &self.id, headers: &self.headers, payload: &self.payload }

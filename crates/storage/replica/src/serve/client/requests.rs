@@ -57,7 +57,8 @@ impl StoreClient {
     }
 
     /// A client that gets arrays as they are, or not. By default it gets JSON. A message that JSON cannot hold is then a
-    /// gap for a reader, a failed attempt for a worker, and an error for any other request.
+    /// gap for a reader, a failed attempt for a worker, and an error for any other request. [`Self::scan`],
+    /// [`Self::next`] and [`Self::fetch_marked`] return it [unconverted](super::StoredMessage::has_arrays).
     pub fn reading_arrays(&self, on: bool) -> Self {
         let mut client = self.clone();
         client.caller.reads_arrays = on;

@@ -164,6 +164,7 @@ impl World {
             next: Cursor { stream_id: 1, seq: end as u64 },
             at_end: end == self.stream.len(),
             is_whole: true,
+            has_unreadable: false,
             shares: std::mem::take(&mut read.shares),
             memory: None,
         };
