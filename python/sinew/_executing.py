@@ -95,6 +95,8 @@ class Threads:
             except BaseException as error:
                 if not (isinstance(error, asyncio.CancelledError) and call.has_ended()):
                     log.exception("the handler of %s was interrupted", self._name)
+            # An idle thread must not keep the argument alive.
+            del call
             with self._counting:
                 self._idle += 1
 

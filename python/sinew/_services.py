@@ -222,7 +222,8 @@ class Serving(Announcement):
                     awaited = context.run(steps.send, None)
                     break
                 except (StopIteration, asyncio.CancelledError):
-                    pass
+                    # An idle task must not keep the argument alive.
+                    del call
         except BaseException:
             # The event loop is ending, and callers should turn to other providers.
             self._abandon()

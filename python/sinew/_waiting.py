@@ -209,7 +209,7 @@ def block(operation: Operation[T]) -> T:
 def sole_reader(source: Source) -> Callable[[], Any]:
     """Like `in_turns`, for one background thread. It takes its port now, so that no later shortage ends that thread.
 
-    It also never wakes without an item: a child that is forked from C hangs if a thread has just asked for the GIL.
+    It also never wakes without work: a child that is forked from C hangs if a thread has just asked for the GIL.
     """
     port, poller = _polled_port()
 

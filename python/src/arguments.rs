@@ -1,4 +1,4 @@
-//! Reads Python's arguments. Everything is copied, so that no Python object reaches the runtime.
+//! Reads Python's arguments. They are copied, so that no Python object reaches the runtime. For payloads, see `loans`.
 
 use std::time::Duration;
 

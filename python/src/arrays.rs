@@ -1,15 +1,14 @@
 //! Payloads with arrays. They stay in the SDK's buffers, so that an array is copied no more often than bytes are.
 
 use bytes::Bytes;
-use pyo3::buffer::PyBuffer;
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
-use pyo3::pybacked::PyBackedBytes;
 use pyo3::sync::PyOnceLock;
-use pyo3::types::{PyByteArray, PyBytes};
+use pyo3::types::{PyByteArray, PyBytes, PyList};
 use sinew_client::Mark;
 use sinew_client::arrays::{ArrayError, Dtype, MAX_JSON, Payload, head};
 
+use crate::loans;
 use crate::marks::{self, MarkName};
 
 /// A shorter payload may be a slice of a receive buffer, which it would keep alive.
@@ -58,7 +57,7 @@ impl Arrays {
         json: &[u8],
         form: Option<&str>,
         prefix: &str,
-        arrays: Vec<(String, Vec<usize>, PyBuffer<u8>)>,
+        arrays: Vec<(String, Vec<usize>, Bound<'_, PyAny>)>,
     ) -> PyResult<Self> {
         let mut table = Vec::new();
         for (name, shape, _) in &arrays {
@@ -67,15 +66,12 @@ impl Arrays {
         }
         let head = head(json, marks::named(form), prefix, &table).map_err(invalid)?;
 
-        let mut payload = vec![0; head.len() + arrays.iter().map(|(_, _, data)| data.item_count()).sum::<usize>()];
-        let mut end = head.len();
-        payload[..end].copy_from_slice(&head);
-        for (_, _, data) in &arrays {
-            let start = end;
-            end += data.item_count();
-            data.copy_to_slice(py, &mut payload[start..end])?;
-        }
-        Ok(Self::holding(payload.into()))
+        // The program may change its arrays, so they are copied. Unlike safe Rust, `join` need not fill in zeros first.
+        let parts = PyList::new(py, arrays.iter().map(|(_, _, data)| data))?;
+        parts.insert(0, PyBytes::new(py, &head))?;
+        loans::release_returned(py);
+        let payload = PyBytes::new(py, b"").call_method1("join", (parts,))?;
+        Ok(Self::holding(loans::lend(payload.cast::<PyBytes>()?)))
     }
 
     /// The JSON with its placeholders, their prefix, and the arrays.
@@ -137,28 +133,6 @@ pub(crate) fn received(payload: Bytes, mark: Option<Mark>) -> Received {
     }
 }
 
-/// A payload that Python has encoded, without a copy. Only Python's threads may drop it.
-pub(crate) enum Held {
-    Plain(PyBackedBytes),
-    Arrays(Bytes),
-}
-
-impl AsRef<[u8]> for Held {
-    fn as_ref(&self) -> &[u8] {
-        match self {
-            Self::Plain(payload) => payload,
-            Self::Arrays(payload) => payload,
-        }
-    }
-}
-
-pub(crate) fn held(payload: &Bound<'_, PyAny>) -> PyResult<Held> {
-    match payload.cast::<PyBytes>() {
-        Ok(bytes) => Ok(Held::Plain(bytes.clone().into())),
-        Err(_) => Ok(Held::Arrays(payload.cast::<Arrays>()?.get().payload.clone())),
-    }
-}
-
 /// A payload that Python has encoded.
 pub(crate) fn borrowed<'a>(payload: &'a Bound<'_, PyAny>) -> PyResult<&'a [u8]> {
     match payload.cast::<PyBytes>() {
@@ -170,7 +144,7 @@ pub(crate) fn borrowed<'a>(payload: &'a Bound<'_, PyAny>) -> PyResult<&'a [u8]> 
 /// A payload that Python has encoded, for the runtime.
 pub(crate) fn owned(payload: &Bound<'_, PyAny>) -> PyResult<Bytes> {
     match payload.cast::<PyBytes>() {
-        Ok(bytes) => Ok(Bytes::copy_from_slice(bytes.as_bytes())),
+        Ok(bytes) => Ok(loans::lend(bytes)),
         Err(_) => Ok(payload.cast::<Arrays>()?.get().payload.clone()),
     }
 }

@@ -8,7 +8,7 @@ use std::cell::Cell;
 use pyo3::prelude::*;
 
 use crate::descriptors::Inherited;
-use crate::{process, sigterm};
+use crate::{loans, process, sigterm};
 
 thread_local! {
     /// The thread that forks goes on in the child, and several threads may fork at once.
@@ -37,5 +37,6 @@ pub(crate) fn fork_handlers() -> (usize, usize) {
 #[pyfunction]
 pub(crate) fn after_fork() {
     process::forget_parent();
+    loans::forget_parent();
     sigterm::forget_parent();
 }

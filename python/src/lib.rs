@@ -13,6 +13,7 @@ mod descriptors;
 mod failure;
 mod fork;
 mod lease;
+mod loans;
 mod lock;
 mod log;
 mod marks;

@@ -11,6 +11,7 @@ use tokio::sync::mpsc;
 use tracing::{Level, Metadata};
 use tracing_subscriber::fmt::MakeWriter;
 
+use crate::loans;
 use crate::source::Source;
 use crate::value::value;
 
@@ -22,14 +23,20 @@ static DROPPED: AtomicU64 = AtomicU64::new(0);
 
 /// A source of lines, each with its level in `logging` and the number of lines dropped since the previous one. Call it
 /// once in each process. The first `filter` stays in effect.
+///
+/// The thread that waits for the lines is also woken when lent buffers have returned, and its poll releases them.
 #[pyfunction]
 pub(crate) fn log_lines(filter: &str) -> PyResult<Source> {
+    let collector = loans::start()?;
     let (sender, mut receiver) = mpsc::channel(MAX_UNREAD);
     // An earlier sender is a parent process's.
     std::mem::forget(UNREAD.swap(Some(Arc::new(sender))));
     let format = tracing_subscriber::fmt().with_env_filter(filter).with_writer(Lines);
     let _inherited = format.without_time().with_level(false).with_target(false).with_ansi(false).try_init();
-    let lines = futures::stream::poll_fn(move |cx| receiver.poll_recv(cx));
+    let lines = futures::stream::poll_fn(move |cx| {
+        collector.register(cx.waker());
+        receiver.poll_recv(cx)
+    });
     Source::new(lines.map(|(level, line)| Ok(value((level, line, DROPPED.swap(0, Ordering::Relaxed))))))
 }
 

@@ -120,9 +120,7 @@ pub(crate) fn publish(
     report: bool,
     acked_within: Option<&Bound<'_, PyAny>>,
 ) -> PyResult<Operation> {
-    // No copy, although the operation may wait. Only Python's threads poll it and drop it.
-    let payload = arrays::held(payload)?;
-
+    let payload = arrays::owned(payload)?;
     let (draft, deadline) = (draft(client, topic, payload, options)?, acked_within.map(time).transpose()?);
     client.operation(|client| async move {
         let published = match deadline {

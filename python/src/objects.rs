@@ -11,6 +11,7 @@ use tokio::fs::File;
 use crate::arrays;
 use crate::client::Client;
 use crate::failure::Failure;
+use crate::loans;
 use crate::operation::Operation;
 use crate::process::Owned;
 use crate::value::{made, value};
@@ -42,7 +43,7 @@ fn failure(error: ObjectError) -> Failure {
 impl Objects {
     fn put(&self, name: String, content: &Bound<'_, PyAny>) -> PyResult<Operation> {
         let objects = self.0.get()?.clone();
-        let content = arrays::plain(content)?.as_bytes().to_vec();
+        let content = loans::lend(&arrays::plain(content)?);
         Operation::spawned(async move { Ok(value(info_row(objects.put(&name, &content[..]).await.map_err(failure)?))) })
     }
 

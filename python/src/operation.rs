@@ -16,6 +16,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::arguments::time;
 use crate::failure::Failure;
+use crate::loans;
 use crate::process::{Owned, spawn};
 use crate::value::Value;
 
@@ -86,6 +87,8 @@ impl Operation {
             Poll::Ready(outcome)
         })?;
 
+        // Before the result is made, which can then reuse the memory.
+        loans::release_returned(slf.py());
         match polled {
             Poll::Ready(outcome) => outcome?(slf.py()),
             Poll::Pending => Ok(slf.clone().into_any().unbind()),

@@ -47,6 +47,6 @@ pub(crate) fn store(
     payload: &Bound<'_, PyAny>,
     options: &Options<'_>,
 ) -> PyResult<Operation> {
-    let draft = draft(client, topic, arrays::borrowed(payload)?.to_vec(), options)?;
+    let draft = draft(client, topic, arrays::owned(payload)?, options)?;
     Operation::new(async move { Ok(receipt(draft.send_durable().await?)) })
 }

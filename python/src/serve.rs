@@ -1,13 +1,13 @@
 //! Serving procedures. The SDK's handler only passes each call to Python and waits for the answer.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use futures::StreamExt;
 use parking_lot::Mutex;
-use pyo3::intern;
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
+use pyo3::{IntoPyObjectExt, intern};
 use sinew_client::{
     AppError, CachePolicy, ItemSender, Items, Mark, Request, Response, Schema, SendError, ServeBuilder,
 };
@@ -15,7 +15,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
 use crate::arguments::{Options, configure, flag, headers, metadata, time, unknown};
-use crate::arrays::{self, Received};
+use crate::arrays;
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::lease::Offer;
@@ -156,19 +156,23 @@ impl Incoming {
 }
 
 #[pyclass(frozen, module = "sinew._native")]
-pub(crate) struct Call(Owned<Arc<Incoming>>);
+pub(crate) struct Call {
+    incoming: Owned<Arc<Incoming>>,
+    /// The argument and each `Request` of the handler and its hooks share one copy.
+    body: OnceLock<Py<PyAny>>,
+}
 
 impl Call {
     pub(crate) fn new(call: Arc<Incoming>) -> PyResult<Self> {
-        Owned::new(call).map(Self)
+        Ok(Self { incoming: Owned::new(call)?, body: OnceLock::new() })
     }
 
     pub(crate) fn request(&self) -> PyResult<&Request> {
-        Ok(&self.0.get()?.request)
+        Ok(&self.incoming.get()?.request)
     }
 
     fn answer(&self, result: Result<Response, AppError>) -> PyResult<()> {
-        let call = self.0.get()?;
+        let call = self.incoming.get()?;
         *call.slot.lock() = None;
 
         if let Some(answer) = call.answer.lock().take() {
@@ -193,9 +197,14 @@ impl Call {
         Ok(self.request()?.headers().get("traceparent").is_some())
     }
 
-    fn body(&self) -> PyResult<Received> {
+    fn body(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
         let request = self.request()?;
-        Ok(arrays::received(request.body.clone(), Mark::of(request.headers())))
+        if let Some(body) = self.body.get() {
+            return Ok(body.clone_ref(py));
+        }
+
+        let body = arrays::received(request.body.clone(), Mark::of(request.headers())).into_py_any(py)?;
+        Ok(self.body.get_or_init(|| body).clone_ref(py))
     }
 
     fn mark(&self) -> PyResult<MarkName> {
@@ -221,22 +230,22 @@ impl Call {
 
     /// Gives the code of the error that the handler should raise.
     fn decline(&self, reason: &str) -> PyResult<u16> {
-        let call = self.0.get()?;
+        let call = self.incoming.get()?;
         // The handler is about to end, and the next stream should find its slot free.
         *call.slot.lock() = None;
         Ok(call.request.decline(reason).code)
     }
 
     fn wants_items(&self) -> PyResult<bool> {
-        Ok(self.0.get()?.wants_items)
+        Ok(self.incoming.get()?.wants_items)
     }
 
     fn has_ended(&self) -> PyResult<bool> {
-        Ok(self.0.get()?.ended.is_cancelled())
+        Ok(self.incoming.get()?.ended.is_cancelled())
     }
 
     fn ended(&self) -> PyResult<Operation> {
-        let ended = self.0.get()?.ended.clone();
+        let ended = self.incoming.get()?.ended.clone();
         Operation::new(async move {
             ended.cancelled().await;
             Ok(none())
@@ -245,7 +254,7 @@ impl Call {
 
     /// The caller's next item with its mark, or `None` after the last of a complete stream.
     fn receive(&self) -> PyResult<Operation> {
-        let call = Arc::clone(self.0.get()?);
+        let call = Arc::clone(self.incoming.get()?);
         Operation::new(async move {
             let next = async {
                 let mut items = call.items.lock().await;
@@ -259,7 +268,7 @@ impl Call {
 
     fn send(&self, item: &Bound<'_, PyAny>, mark: Option<&str>) -> PyResult<Operation> {
         let mark = marks::named(mark);
-        let (call, item) = (Arc::clone(self.0.get()?), arrays::owned(item)?);
+        let (call, item) = (Arc::clone(self.incoming.get()?), arrays::owned(item)?);
         Operation::new(async move {
             call.sender.lock().await.send_marked(item, mark).await?;
             Ok(none())

@@ -41,7 +41,7 @@ impl Transaction {
     }
 
     fn publish(&self, client: &Client, topic: &str, payload: &Bound<'_, PyAny>, options: &Options<'_>) -> PyResult<()> {
-        let message = draft(client, topic, arrays::borrowed(payload)?.to_vec(), options)?;
+        let message = draft(client, topic, arrays::borrowed(payload)?, options)?;
         self.change(|transaction| transaction.publish(message))
     }
 
