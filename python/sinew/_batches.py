@@ -20,6 +20,7 @@ from ._executing import await_in
 from ._handlers import _RAISED, _UNTYPED, Handler, _Answer
 from ._kinds import UNIONS
 from ._request import Request
+from ._waiting import finish
 
 _LISTS = (list, abc.Sequence, abc.MutableSequence)
 
@@ -88,6 +89,9 @@ class BatchHandler(Handler):
 
         returns = _element(signature.return_annotation) or _UNTYPED
         return signature.replace(parameters=parameters, return_annotation=_without_exceptions(returns))
+
+    def execute_in_thread(self, batch: Any) -> None:
+        finish(self.execute_batch(batch))
 
     async def execute_batch(self, batch: _native.Batch) -> None:
         members: list[_Member] = []

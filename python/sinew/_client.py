@@ -249,12 +249,9 @@ class Client(Closing):
         if self._call_hooks:
             async with self._calling(name, options) as hooked:
                 return await self._call(name, argument, result, hooked, asks_subscribers=False)
-        if result is bytes and "idle_timeout" not in options:
-            body, marked = _codec.pack(argument, traced(options, MAX_CALL_HEADER_BYTES))
-            call = _native.call(self._native, name, body, marked, False, False)
-            answer, mark = await self._run(call)
-            return _read(_codec.as_bytes, answer, mark) if mark == "arrays" else answer  # type: ignore[no-any-return]
-        return await self._call(name, argument, result, traced(options, MAX_CALL_HEADER_BYTES), asks_subscribers=False)
+        decode = _codec.as_bytes if result is bytes else _reader(result)
+        row = await self._run(self._begin_call(name, argument, options, False, decode is None))
+        return row[0] if result is bytes and row[1] != "arrays" else _read(decode, *row)  # type: ignore[no-any-return]
 
     async def request(
         self,
@@ -268,7 +265,7 @@ class Client(Closing):
         if self._call_hooks:
             async with self._calling(name, options) as hooked:
                 return await self._call(name, argument, result, hooked, asks_subscribers=True)
-        return await self._call(name, argument, result, traced(options, MAX_CALL_HEADER_BYTES), asks_subscribers=True)
+        return await self._call(name, argument, result, options, asks_subscribers=True)
 
     @contextlib.asynccontextmanager
     async def _calling(self, name: str, options: _options.CallOptions) -> AsyncIterator[Mapping[str, Any]]:
@@ -284,12 +281,22 @@ class Client(Closing):
     async def _call(
         self, name: str, argument: object, kind: Kind[Result], options: Mapping[str, Any], asks_subscribers: bool
     ) -> Result:
-        if options.get("idle_timeout") is not None:
-            raise InvalidArgument(_ONE_RESULT)
         decode = _reader(kind)
-        call = _native.call(self._native, name, *_codec.pack(argument, options), asks_subscribers, decode is None)
+        call = self._begin_call(name, argument, options, asks_subscribers, decode is None)
         result: Any = _read(decode, *await self._run(call))
         return result  # type: ignore[no-any-return]
+
+    def _begin_call(
+        self, name: str, argument: object, options: Mapping[str, Any], asks_subscribers: bool, is_detailed: bool
+    ) -> _native.Operation[tuple[Any, ...]]:
+        if "idle_timeout" in options and options["idle_timeout"] is not None:
+            raise InvalidArgument(_ONE_RESULT)
+        if handled() or OPENTELEMETRY in sys.modules:
+            options = traced(options, MAX_CALL_HEADER_BYTES)
+
+        if isinstance(argument, bytes) and "headers" not in options:
+            return _native.call(self._native, name, argument, options, asks_subscribers, is_detailed, True)
+        return _native.call(self._native, name, *_codec.pack(argument, options), asks_subscribers, is_detailed, False)
 
     async def call_stream(
         self,

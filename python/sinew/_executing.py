@@ -5,13 +5,13 @@ from __future__ import annotations
 import contextvars
 import threading
 import time
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from . import _native
 from ._lazy import Module
 from ._log import log
-from ._waiting import finish, when_ready
+from ._waiting import when_ready
 from .errors import Error
 
 if TYPE_CHECKING:
@@ -53,14 +53,14 @@ class Threads:
     Not a ThreadPoolExecutor, whose threads would keep the process from exiting.
     """
 
-    def __init__(
-        self, name: str, read: Callable[[], Any], execute: Callable[[Any], Coroutine[Any, Any, None]], limit: int
-    ) -> None:
+    def __init__(self, name: str, read: Callable[[], Any], execute: Callable[[Any], None], limit: int) -> None:
         self._name = name
         self._read = read
         self._execute = execute
         self._counting = threading.Lock()
-        self._spare, self._idle = limit, 0
+        self._spare = limit
+        # An entry for each idle thread. Unlike a number, a list needs no lock to count.
+        self._idle: list[None] = []
         self._is_short = False
 
     def add(self) -> None:
@@ -69,36 +69,35 @@ class Threads:
             if self._idle or not self._spare:
                 return
             self._spare -= 1
-            self._idle += 1
+            self._idle.append(None)
 
         try:
             threading.Thread(target=self._work, name=f"sinew {self._name}", daemon=True).start()
         except RuntimeError:
             with self._counting:
                 self._spare += 1
-                self._idle -= 1
+                self._idle.pop()
             raise
         self._is_short = False
 
     def _work(self) -> None:
         while (call := self._next()) is not None:
-            with self._counting:
-                self._idle -= 1
+            self._idle.pop()
             try:
-                self.add()
+                if not self._idle and self._spare:
+                    self.add()
             except RuntimeError as error:
                 # This call needs no further thread, and the next one tries again.
                 self._note_shortage(error)
 
             try:
-                contextvars.Context().run(finish, self._execute(call))
+                contextvars.Context().run(self._execute, call)
             except BaseException as error:
                 if not (isinstance(error, asyncio.CancelledError) and call.has_ended()):
                     log.exception("the handler of %s was interrupted", self._name)
             # An idle thread must not keep the argument alive.
             del call
-            with self._counting:
-                self._idle += 1
+            self._idle.append(None)
 
     def _next(self) -> Any:
         """Waiting may itself need a descriptor or a thread."""

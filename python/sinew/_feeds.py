@@ -165,30 +165,51 @@ class Subscription(Feed[Message]):
         self._report(records.Lagged(missed) if missed else records.Resumed())
 
     async def __anext__(self) -> Message:
-        self._left = left = self._left - 1
-        if left > 0 and (row := self._take()) is not None:
+        while True:
+            self._left = left = self._left - 1
+            if left <= 0:
+                self._left = TURN
+                await self._session.style.sleep(0)
+            try:
+                row = self._take()
+                if row is None and (row := await self._session.run(self._source.next())) is None:
+                    raise StopAsyncIteration
+            except (ConnectError, Denied):
+                if self._session.is_closed:
+                    raise StopAsyncIteration from None
+                raise
+
             if type(row) is Message:
                 return row
             self._report_gap(row)
-        return await super().__anext__()
 
     def _messages(self) -> Iterator[Message]:
         """For the blocking style. It is the path of every message, so it does without the layers of coroutines."""
         take = self._take
-        while True:
-            try:
-                row = take()
-                if row is None and (row := block(self._source.next())) is None:
-                    return
-            except (ConnectError, Denied):
-                if self._session.is_closed:
-                    return
-                raise
-
+        while (row := take()) is not None or (row := self._block(None)) is not None:
             if type(row) is Message:
                 yield row
             else:
                 self._report_gap(row)
+
+    def _next_message(self, timeout: _options.Time | None) -> Message:
+        """Like `_messages`, for one message."""
+        while (row := self._take()) is not None or (row := self._block(timeout)) is not None:
+            if type(row) is Message:
+                return row
+            self._report_gap(row)
+        raise Ended(f"{self._name} has ended")
+
+    def _block(self, timeout: _options.Time | None) -> Any:
+        waiting = self._source.next()
+        if timeout is not None:
+            waiting.limit(timeout)
+        try:
+            return block(waiting)
+        except (ConnectError, Denied):
+            if self._session.is_closed:
+                return None
+            raise
 
     def set_every(self, every: _options.Time) -> None:
         """Changes the interval: 0 for every message, `math.inf` for a pause."""

@@ -17,7 +17,7 @@ from ._hooks import Hook, around, is_function
 from ._log import get_logger
 from ._payloads import Decode, Payload
 from ._request import Request
-from ._waiting import ASYNCIO, BLOCKING, Style, block
+from ._waiting import ASYNCIO, BLOCKING, Style, block, finish
 from .errors import AppError, Error, TimedOut
 from .records import Reply
 
@@ -111,6 +111,7 @@ class Handler:
         self._arguments = self._readers(signature)
         returns = _item_kind(signature.return_annotation) if yields else signature.return_annotation
         self._encode = _codec.encoder(bytes if returns is _UNTYPED else returns)
+        self._keeps_bytes = self._encode is not _codec.to_json
         self._kinds["output_item" if yields else "result"] = returns
 
     def _of_one_call(self, signature: inspect.Signature) -> inspect.Signature:
@@ -187,24 +188,54 @@ class Handler:
             if not call.enter():
                 return
             call.reply(*await (self._answer_wrapped if self._hooks or call.is_traced() else self._answer)(call))
-        except AppError as error:
-            if error._procedure is None:
-                call.fail(error.code, error.body)
-            else:
-                self._pass_on(call, error)
-        except Exception as error:
-            self._fail(call, error)
         except BaseException as error:
+            self._answer_error(call, error)
+            if not isinstance(error, Exception):
+                raise
+
+    def execute_in_thread(self, call: _native.Call) -> None:
+        """Like `execute`. The usual call waits for nothing, so it does without the layers of coroutines."""
+        if self._hooks or call.is_traced():
+            finish(self.execute(call))
+            return
+
+        try:
+            if not call.enter():
+                return
+            readers = self._arguments
+            result = self._function(readers[0](call)) if len(readers) == 1 else self._apply(call)
+            if type(result) is bytes and self._keeps_bytes:
+                call.reply_bytes(result)
+            elif _is_pending(result.__class__):
+                call.reply(*finish(self._answer_pending(call, result)))
+            else:
+                call.reply(*self._encoded(result))
+        except BaseException as error:
+            self._answer_error(call, error)
+            if not isinstance(error, Exception):
+                raise
+
+    def _apply(self, call: _native.Call) -> Any:
+        return self._function(*[read(call) for read in self._arguments])
+
+    def _answer_error(self, call: _native.Call, error: BaseException) -> None:
+        if not isinstance(error, Exception):
             call.fail(_RAISED, type(error).__name__.encode())
-            raise
+        elif not isinstance(error, AppError):
+            self._fail(call, error)
+        elif error._procedure is None:
+            call.fail(error.code, error.body)
+        else:
+            self._pass_on(call, error)
 
     async def _answer(self, call: _native.Call) -> _Answer:
-        result = self._function(*[read(call) for read in self._arguments])
+        readers = self._arguments
+        result = self._function(readers[0](call)) if len(readers) == 1 else self._apply(call)
         if self._awaits:
             result = await result
-        if not _is_pending(result.__class__):
-            return self._encoded(result)
+        return await self._answer_pending(call, result) if _is_pending(result.__class__) else self._encoded(result)
 
+    async def _answer_pending(self, call: _native.Call, result: Any) -> _Answer:
         if self.is_async or isinstance(result, abc.Generator):
             return await self._complete(call, result, self._style)
         return await_in(self._loop, call, self._complete(call, result, ASYNCIO))
@@ -290,4 +321,7 @@ def _argument(kind: Any) -> Callable[[_native.Call], Any]:
     decode = _checked(kind)
     if kind is _UNTYPED:
         return lambda call: body if type(body := call.body()) is bytes else decode(body, None)
+    if kind is bytes:
+        # With the mark of JSON, `null` stands for `None`.
+        return lambda call: got if type(got := call.body()) is bytes and got != b"null" else decode(got, call.mark())
     return lambda call: decode(call.body(), call.mark())

@@ -15,7 +15,7 @@ from ._executing import Threads, until_ended
 from ._hooks import Hook, around, is_function
 from ._log import log
 from ._session import Session
-from ._waiting import ASYNCIO, Closing, block, in_turns, start_task
+from ._waiting import ASYNCIO, Closing, block, finish, in_turns, start_task
 from .errors import ConnectError, Denied, Error, GiveUp, Retry
 from .options import RunOptions, WorkOptions
 from .records import StoredMessage
@@ -191,7 +191,8 @@ class Runner(Closing):
         else:
             limit = (options.get("concurrency") or 1) + (_MAX_OVERDUE_THREADS if options.get("time_limit") else 0)
             try:
-                Threads(self._name, self._reader_for_threads(), self._handler.execute, limit).add()
+                execute = self._handler.execute
+                Threads(self._name, self._reader_for_threads(), lambda attempt: finish(execute(attempt)), limit).add()
             except BaseException:
                 self._abandon()
                 raise

@@ -198,7 +198,8 @@ class Serving(Announcement):
 
     def _execute_calls(self) -> None:
         if not self._handler.is_async:
-            _executing.Threads(self.name, side_by_side(self._calls), self._execute, self._max_threads).add()
+            execute = self._handler.execute_in_thread
+            _executing.Threads(self.name, side_by_side(self._calls), execute, self._max_threads).add()
         elif (loop := self._session.handler_loop) is not None:
             loop().call_soon_threadsafe(start_task, self._read(), context=_trace.outside())
         else:

@@ -18,7 +18,7 @@ from collections.abc import Callable, Coroutine, Generator
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar
 
 from ._lazy import Module
-from ._native import Operation, Port, Source
+from ._native import Operation, Port, ReadAhead, Source
 from .errors import Forked
 
 if TYPE_CHECKING:
@@ -32,12 +32,11 @@ P = ParamSpec("P")
 # Python handles signals only on its main thread, which sleeps on if the kernel gives one to another thread.
 # That happens when a stopped process continues. So the main thread wakes this often.
 SIGNAL_SECONDS = 0.5
+_SIGNAL_MILLISECONDS = int(1000 * SIGNAL_SECONDS)
 # A port takes two descriptors, and macOS allows a process 256. So further threads share a port, which is slower.
 MAX_PRIVATE_PORTS = 16
 # Each takes three descriptors. The threads of further sources take turns, which is slower.
 MAX_EPOLL_READERS = 16
-
-_PENDING = object()
 
 _tokens = itertools.count()
 _loops: dict[asyncio.AbstractEventLoop, _LoopPort] = {}
@@ -167,13 +166,8 @@ def _get_shared_port() -> _SharedPort:
         return _shared_port
 
 
-def _idle_port() -> tuple[Port, _Poller] | None:
-    """A port for this thread alone, or None if too many are in use."""
-    try:
-        return _idle_ports.pop()
-    except IndexError:
-        pass
-
+def _private_port() -> tuple[Port, _Poller] | None:
+    """A new port for this thread alone, or None if too many are in use."""
     # The main thread always gets one, because it must wake for signals, whose handlers may wait too.
     if len(_private_ports) >= MAX_PRIVATE_PORTS and threading.current_thread() is not threading.main_thread():
         return None
@@ -185,25 +179,29 @@ def _idle_port() -> tuple[Port, _Poller] | None:
 
 def block(operation: Operation[T]) -> T:
     """Waits in `poll`, where Python handles signals."""
-    idle = _idle_port()
-    if idle is None:
+    try:
+        idle: tuple[Port, _Poller] | None = _idle_ports.pop()
+    except IndexError:
+        idle = None
+    if idle is None and (idle := _private_port()) is None:
         return _get_shared_port().block(operation)
 
     port, poller = idle
     pid = _pid
     try:
-        while (result := operation.poll(port, 0)) is operation:
-            while not poller.poll(1000 * SIGNAL_SECONDS):
+        result = operation.poll(port, 0)
+        while result is operation:
+            while not poller.poll(_SIGNAL_MILLISECONDS):
                 if threading.current_thread() is not threading.main_thread():
                     poller.poll()
-            port.take()
+            result = operation.resume(port)
         return result  # type: ignore[return-value]
     except BaseException:
         operation.cancel()
         raise
     finally:
         if pid == _pid:
-            _idle_ports.append((port, poller))
+            _idle_ports.append(idle)
 
 
 def sole_reader(source: Source) -> Callable[[], Any]:
@@ -252,52 +250,21 @@ def side_by_side(source: Source) -> Callable[[], Any]:
 
 
 class _EpollReader:
-    """All idle threads wait in one edge-triggered epoll, where the kernel wakes one of them for each event.
-
-    Whenever the lock is free, the port will report the next item, or has been rung for the item in `_ahead`.
-    """
+    """All idle threads wait in one edge-triggered epoll, where the kernel wakes one of them for each event."""
 
     def __init__(self, source: Source) -> None:
-        self._source = source
         self._port, descriptor = _new_port()
-        self._bell = _descriptors[self._port][1]
         self._poller = select.epoll()
         self._poller.register(descriptor, select.EPOLLIN | select.EPOLLET)
-
-        self._lock = threading.Lock()
-        self._waiting = source.next()
-        self._ahead: Any = _PENDING
-        self._has_rung = False
+        self._items = ReadAhead(source, self._port)
         _epoll_readers.add(self)
 
     def read(self) -> Any:
-        with self._lock:
-            item = self._take()
-
-        while item is _PENDING:
+        items = self._items
+        item = items.take(None)
+        while item is items:
             self._poller.poll(None, 1)
-            with self._lock:
-                self._port.take()
-                self._has_rung = False
-                item = self._take()
-        return item
-
-    def _take(self) -> Any:
-        item = self._poll() if self._ahead is _PENDING else self._ahead
-        if item is _PENDING:
-            return item
-
-        # This thread is about to be busy, so another must hear of the next item. That includes the source's end.
-        self._ahead = self._poll()
-        if self._ahead is not _PENDING and not self._has_rung:
-            self._has_rung = True
-            os.write(self._bell, b"\0")
-        return item
-
-    def _poll(self) -> Any:
-        if (item := self._waiting.poll(self._port, 0)) is self._waiting:
-            return _PENDING
-        self._waiting = self._source.next()
+            item = items.take(self._port)
         return item
 
 

@@ -10,13 +10,13 @@ from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Se
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar, Unpack, overload
 
 from . import _client, _feeds, _open_call, _services, _views
-from ._codec import BYTES, NOTHING
+from ._codec import BYTES, NOTHING, as_bytes
 from ._kinds import Kind, Result
 from ._lazy import Module, exports
 from ._native import Message
 from ._node import Node
 from ._trace import OPENTELEMETRY, current, handled
-from ._waiting import BLOCKING, finish
+from ._waiting import BLOCKING, block, finish
 from ._wrapping import Feed, _blocks, _Closing, _feed, _iterate, _opens, _same, _wraps
 
 if TYPE_CHECKING:
@@ -51,6 +51,10 @@ class Subscription(Feed[Message]):
 
     def __iter__(self) -> Iterator[Message]:
         return self._inner._messages()
+
+    def next(self, timeout: _options.Time | None = None) -> Message:
+        """The next message. Raises `TimedOut` after the timeout, and `Ended` after the last message."""
+        return self._inner._next_message(timeout)
 
 
 class Demand(_Closing[_feeds.Demand]):
@@ -236,7 +240,15 @@ class Client(_Closing[_client.Client]):
         **options: Unpack[_options.CallOptions],
     ) -> Result:
         """Like `sinew.Client.call`."""
-        return finish(self._inner.call(name, argument, result=result, **options))
+        inner = self._inner
+        if inner._call_hooks:
+            return finish(inner.call(name, argument, result=result, **options))
+
+        # The path of nearly every call, so it does without the layers of coroutines.
+        decode = as_bytes if result is bytes else _client._reader(result)
+        row = block(inner._begin_call(name, argument, options, False, decode is None))
+        answer: Result = row[0] if result is bytes and row[1] != "arrays" else _client._read(decode, *row)
+        return answer
 
     def request(
         self,

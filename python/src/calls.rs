@@ -94,7 +94,7 @@ fn answerer_row(by: &AnsweredBy) -> (String, u64, Option<String>) {
 }
 
 /// Gives the result and its mark, and with `is_detailed` also its headers and who has answered. With `asks_subscribers`
-/// it also reaches NATS and MQTT responders.
+/// it also reaches NATS and MQTT responders. With `needs_mark`, it adds the header of the mark that these bytes need.
 #[pyfunction]
 pub(crate) fn call(
     client: &Client,
@@ -103,8 +103,14 @@ pub(crate) fn call(
     options: &Options<'_>,
     asks_subscribers: bool,
     is_detailed: bool,
+    needs_mark: bool,
 ) -> PyResult<Operation> {
-    let (call, body) = (builder(client, name, options)?, arrays::owned(body)?);
+    let mut call = builder(client, name, options)?;
+    if needs_mark && let Some((key, value)) = marks::needed(body)?.map(Mark::header) {
+        call = call.header(key, value);
+    }
+
+    let body = arrays::owned(body)?;
     let result = move |reply: sinew_client::Reply| {
         let mark = Mark::of(reply.headers());
         let (body, mark) = (arrays::received(reply.body.clone(), mark), marks::name(mark));

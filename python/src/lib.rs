@@ -79,7 +79,7 @@ mod _native {
         schedules::{list_schedules, schedule, unschedule},
         serve::{Call, serve},
         services::{announce, find, lookup, lookup_report, services_report, settle, watch_services},
-        source::Source,
+        source::{ReadAhead, Source},
         streams::{Bucket, Stream, list_streams, open_bucket},
         transaction::Transaction,
         views::{View, presence, retained},

@@ -76,7 +76,7 @@ impl Operation {
 impl Operation {
     /// The result, or the operation itself if there is none yet. Then `port` reports `token` when to poll again.
     fn poll(slf: &Bound<'_, Self>, port: &Port, token: usize) -> PyResult<Py<PyAny>> {
-        let waker = Waker::from(Arc::new(Wakeup { mailbox: Arc::clone(port.0.get()?), token }));
+        let waker = port.waker(token)?;
         let polled = slf.get().0.run(|work| {
             let mut work = work.lock();
             let Some(future) = work.as_mut() else {
@@ -93,6 +93,12 @@ impl Operation {
             Poll::Ready(outcome) => outcome?(slf.py()),
             Poll::Pending => Ok(slf.clone().into_any().unbind()),
         }
+    }
+
+    /// Empties a port that only this operation uses, and polls with the token 0.
+    fn resume(slf: &Bound<'_, Self>, port: &Port) -> PyResult<Py<PyAny>> {
+        port.clear()?;
+        Self::poll(slf, port, 0)
     }
 
     fn cancel(&self) {
@@ -133,6 +139,16 @@ struct Mailbox {
     writer: UnixStream,
 }
 
+impl Port {
+    pub(crate) fn waker(&self, token: usize) -> PyResult<Waker> {
+        Ok(Waker::from(Arc::new(Wakeup { mailbox: Arc::clone(self.0.get()?), token })))
+    }
+
+    pub(crate) fn clear(&self) -> PyResult<()> {
+        self.take().map(drop)
+    }
+}
+
 #[pymethods]
 impl Port {
     #[new]
@@ -166,6 +182,10 @@ struct Wakeup {
 impl Wake for Wakeup {
     fn wake(self: Arc<Self>) {
         let mut woken = self.mailbox.woken.lock();
+        if woken.last() == Some(&self.token) {
+            return;
+        }
+
         woken.push(self.token);
         let is_first = woken.len() == 1;
         drop(woken);

@@ -287,6 +287,11 @@ impl Call {
         self.answer(Ok(response.map_err(Failure::from)?))
     }
 
+    /// Like `reply`, with the mark that these bytes need.
+    fn reply_bytes(&self, body: &Bound<'_, PyAny>) -> PyResult<()> {
+        self.reply(body, marks::name(marks::needed(body)?), None)
+    }
+
     /// A new reference and the caller's text with it, or `None` if the caller may see an unexpected failure's text.
     fn failure_reference(&self) -> PyResult<Option<(String, String)>> {
         Ok(self.request()?.failure_reference().map(|reference| (reference.to_string(), reference.notice())))

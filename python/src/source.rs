@@ -1,15 +1,18 @@
 //! Streams that any number of Python tasks and threads read.
 
+use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, Wake, Waker};
+use std::task::{Context, Poll, Wake, Waker, ready};
 
+use futures::future::{BoxFuture, MaybeDone, maybe_done};
 use futures::stream::BoxStream;
-use futures::{Stream, StreamExt};
+use futures::{FutureExt, Stream, StreamExt};
 use parking_lot::Mutex;
 use pyo3::prelude::*;
 use tokio::sync::Notify;
 
-use crate::operation::{Operation, Outcome};
+use crate::loans;
+use crate::operation::{Operation, Outcome, Port};
 use crate::process::Owned;
 use crate::value::none;
 
@@ -90,7 +93,9 @@ impl<S: Stream + Unpin> Slot<S> {
 
 /// Any stream of the SDK. Its end is `None`.
 #[pyclass(frozen, module = "sinew._native")]
-pub(crate) struct Source(Owned<Arc<Slot<BoxStream<'static, Outcome>>>>);
+pub(crate) struct Source(Owned<Items>);
+
+type Items = Arc<Slot<BoxStream<'static, Outcome>>>;
 
 impl Source {
     pub(crate) fn new(items: impl Stream<Item = Outcome> + Send + 'static) -> PyResult<Self> {
@@ -129,6 +134,63 @@ impl Source {
     fn close(&self) {
         if let Ok((slot, _runtime)) = self.0.enter() {
             slot.close();
+        }
+    }
+}
+
+/// Hands the items of a source to threads that all wait for one port, of which the kernel wakes one for each event.
+///
+/// Between two calls of `take`, the port will report the next item, or has reported it. So it reads one item ahead.
+#[pyclass(frozen, module = "sinew._native")]
+pub(crate) struct ReadAhead(Owned<Mutex<Ahead>>);
+
+struct Ahead {
+    items: Items,
+    next: MaybeDone<BoxFuture<'static, Option<Outcome>>>,
+    waker: Waker,
+}
+
+fn next_of(items: &Items) -> MaybeDone<BoxFuture<'static, Option<Outcome>>> {
+    let items = Arc::clone(items);
+    maybe_done(async move { items.next().await }.boxed())
+}
+
+impl Ahead {
+    fn take(&mut self) -> Poll<Option<Outcome>> {
+        let mut cx = Context::from_waker(&self.waker);
+        ready!(self.next.poll_unpin(&mut cx));
+        let item = Pin::new(&mut self.next).take_output().flatten();
+
+        // This thread is about to be busy, so another must hear of the next item. That includes the source's end.
+        self.next = next_of(&self.items);
+        if self.next.poll_unpin(&mut cx).is_ready() {
+            self.waker.wake_by_ref();
+        }
+        Poll::Ready(item)
+    }
+}
+
+#[pymethods]
+impl ReadAhead {
+    #[new]
+    fn new(source: &Source, port: &Port) -> PyResult<Self> {
+        let items = Arc::clone(source.0.get()?);
+        Ok(Self(Owned::new(Mutex::new(Ahead { next: next_of(&items), items, waker: port.waker(0)? }))?))
+    }
+
+    /// The next item, `None` after the last, or the reader itself if the thread should wait for the port. A thread that
+    /// the port has woken passes it, so that it is emptied.
+    fn take(slf: &Bound<'_, Self>, woken_by: Option<&Port>) -> PyResult<Py<PyAny>> {
+        if let Some(port) = woken_by {
+            port.clear()?;
+        }
+
+        let polled = slf.get().0.run(|ahead| ahead.lock().take())?;
+        loans::release_returned(slf.py());
+        match polled {
+            Poll::Ready(Some(item)) => item?(slf.py()),
+            Poll::Ready(None) => Ok(slf.py().None()),
+            Poll::Pending => Ok(slf.clone().into_any().unbind()),
         }
     }
 }
