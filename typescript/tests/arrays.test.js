@@ -141,3 +141,30 @@ test('a listing fails instead of leaving out a value that JSON cannot hold', asy
   await assert.rejects(plain.history('mask'), /infinity/);
   assert.equal((await plain.entries('small')).length, 1);
 });
+
+test('a view says that it lacks a value that JSON cannot hold, until the key changes', async (t) => {
+  const full = bucket(open(t, node), 'viewed');
+
+  // The second page has the gap.
+  for (const key of ['a', 'b', 'c']) await full.put(key, 'x'.repeat(200_000));
+  await full.put('mask', MASK);
+
+  const lists = without(37, 'Hello', (bytes) => bytes.length - 8);
+  const view = bucket(open(t, node, { WebSocket: lists, onWarning() {} }), 'viewed').view();
+  const lacks = (key) => until(() => view.get().error?.message.includes(`key ${key}:`));
+  const shown = () => [view.get().state, [...view.get().keys()].sort()];
+  await lacks('mask');
+  assert.deepEqual(shown(), ['stale', ['a', 'b', 'c']]);
+  assert.match(view.get().error.message, /infinity/);
+
+  await full.put('mask', SMALL);
+  await until(() => view.get().state === 'live');
+  assert.deepEqual([view.get().get('mask').value(), view.get().error], [[1, -2], undefined]);
+
+  await full.put('a', MASK);
+  await lacks('a');
+  assert.deepEqual(shown(), ['stale', ['b', 'c', 'mask']]);
+
+  await full.delete('a');
+  await until(() => view.get().state === 'live');
+});

@@ -1,7 +1,7 @@
 import { checkOptions, checkPattern, checkTopic } from '../check.js';
 import { type Client, connectionOf } from '../client.js';
 import type { Abortable, Lifetime } from '../core/feed.js';
-import { cancelled, SinewError } from '../errors.js';
+import { cancelled, hasCode, SinewError } from '../errors.js';
 import type { RequestOf } from '../wire/streams.js';
 import { checkKind, describe, ensure, ensureWritable, isLagging } from './catalog.js';
 import { Managed } from './managed.js';
@@ -10,7 +10,7 @@ import { type Draft, keyDraft, keyTopic, store } from './parts.js';
 import { Reader, type Source } from './reader.js';
 import { Session } from './session.js';
 import type { PutOptions, ReadOptions } from './types.js';
-import { View } from './view.js';
+import { type IsMissing, View, type Watch } from './view.js';
 
 type LookOptions = Abortable & { readonly stale?: boolean | undefined };
 
@@ -67,7 +67,7 @@ export class Bucket extends Managed {
     checkOptions(options, ['signal']);
     const keys = await this.#listKeys(checkPattern(pattern), options.signal);
     await this.#checkCopy(options.signal);
-    return keys.sort();
+    return [...keys.keys()].sort();
   }
 
   /** Returns the stored revisions of a key, oldest first. The bucket's `keepLast` limits their number. */
@@ -92,7 +92,8 @@ export class Bucket extends Managed {
   view(pattern = '>', options: Lifetime = {}): View {
     checkOptions(options, ['signal']);
     checkPattern(pattern);
-    return new View(this.session, (onChecked) => this.#read(pattern, true, {}, onChecked), options.signal);
+    const watch: Watch = (onChecked) => this.#read(pattern, true, {}, onChecked);
+    return new View(this.session, watch, (isMissing) => this.#unreadable(pattern, isMissing), options.signal);
   }
 
   readonly #ensure = (signal: AbortSignal | undefined): Promise<void> =>
@@ -117,7 +118,8 @@ export class Bucket extends Managed {
     return store(this.session, draft, signal, ({ seq }) => seq);
   }
 
-  async #listKeys(pattern: string, signal: AbortSignal | undefined): Promise<string[]> {
+  /** The keys that have a value, each with its revision. */
+  async #listKeys(pattern: string, signal: AbortSignal | undefined): Promise<Map<string, number>> {
     const { session, name } = this;
     await this.#ensure(signal);
     const info = await describe(session, { name }, session.within(signal), true);
@@ -125,15 +127,12 @@ export class Bucket extends Managed {
 
     const scope = { stream: name, streamId: info.id, topics: [keyTopic(name, pattern)], filtered: true };
     const start = keyTopic(name, pattern).length - pattern.length;
-    const keys: string[] = [];
+    const keys = new Map<string, number>();
     let after: RequestOf<'Keys'>['after'];
     do {
       const page = await session.ask('Topics', { type: 'Keys', ...scope, after }, session.within(signal));
-      for (const { topic } of page.topics) {
-        // The revisions of one key may span two pages.
-        const key = topic.slice(start);
-        if (key !== keys.at(-1)) keys.push(key);
-      }
+      // The revisions of one key may span two pages.
+      for (const { topic, lastSeq } of page.topics) keys.set(topic.slice(start), lastSeq);
       after = page.after;
     } while (after);
     return keys;
@@ -163,6 +162,20 @@ export class Bucket extends Managed {
     return entries;
   }
 
+  /** Looks up the keys that a reader has not got, and returns those that this client cannot read, with the reason. */
+  async #unreadable(pattern: string, isMissing: IsMissing, signal?: AbortSignal): Promise<Map<string, SinewError>> {
+    const unreadable = new Map<string, SinewError>();
+    for (const [key, revision] of await this.#listKeys(pattern, signal)) {
+      try {
+        if (isMissing(key, revision)) await this.get(key, { signal });
+      } catch (cause) {
+        if (!hasCode(cause, 'invalid-argument')) throw cause;
+        unreadable.set(key, new SinewError(cause.code, `cannot read the key ${key}: ${cause.message}`, { cause }));
+      }
+    }
+    return unreadable;
+  }
+
   /**
    * A gap is a replaced value, or one that this client cannot read. A lookup fails for the latter.
    *
@@ -172,9 +185,8 @@ export class Bucket extends Managed {
     const { session, name } = this;
     if (current) {
       const known = new Set(current.filter((entry) => !entry.deleted).map((entry) => entry.key));
-      for (const key of await this.#listKeys(pattern, signal)) {
-        if (!known.has(key)) await this.get(key, { signal });
-      }
+      const [error] = (await this.#unreadable(pattern, (key) => !known.has(key), signal)).values();
+      if (error) throw error;
       return;
     }
 

@@ -72,6 +72,7 @@ export class Reader<T extends { readonly type: 'message' }> extends Feed<T> {
   #isLagging = false;
   #hasReportedStale = false;
   #missed = 0;
+  #nextSeq = 0;
   #firstCheck: Promise<void> | undefined;
   #onEmpty = nothing;
 
@@ -135,6 +136,11 @@ export class Reader<T extends { readonly type: 'message' }> extends Feed<T> {
   /** The messages together with notices. A loop over the reader itself passes problems to `onWarning` instead. */
   events(): AsyncIterableIterator<T | Lagged | CaughtUp | Stale | Resumed, undefined> {
     return this.view(() => this.#takeEvent());
+  }
+
+  /** @internal The messages from this number on are not queued yet. */
+  get nextSeq(): number {
+    return this.#nextSeq;
   }
 
   /** @internal Whether the next event has to be waited for. */
@@ -273,6 +279,7 @@ export class Reader<T extends { readonly type: 'message' }> extends Feed<T> {
 
     const { currentOnly, liveAfter } = origin.fetch;
     this.#origin = origin;
+    this.#nextSeq = page.next;
     this.#noteMissed(missed);
     for (const slot of slotsOf(page)) {
       // Nobody misses a key that was deleted before the watch began.

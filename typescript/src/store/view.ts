@@ -5,20 +5,27 @@ import { Cell, type Observable } from '../core/observable.js';
 import type { SinewError } from '../errors.js';
 import { Entries } from '../views/entries.js';
 import { MapSnapshot } from '../views/snapshot.js';
+import { isUnreachable } from './errors.js';
 import type { Entry } from './message.js';
 import type { Reader, Source } from './reader.js';
 import { Removals } from './removals.js';
 import type { Session } from './session.js';
 
 /** @internal */
-type Watch = (onChecked: Source['onChecked']) => Reader<Entry>;
+export type Watch = (onChecked: Source['onChecked']) => Reader<Entry>;
+
+/** @internal Whether a reader has passed this revision without getting it. */
+export type IsMissing = (key: string, revision: number) => boolean;
+
+/** @internal Returns those of the missing keys that this client cannot read, with the reason. */
+type FindUnreadable = (isMissing: IsMissing) => Promise<Map<string, SinewError>>;
 
 /** The current entries of some keys, by key. A snapshot never changes. */
 export interface Snapshot extends ReadonlyMap<string, Entry> {
   /** It has no entries while it is `'loading'`, and may be out of date while it is `'stale'`. `'closed'` is final. */
   readonly state: 'loading' | 'live' | 'stale' | 'closed';
 
-  /** Why the view has closed, unless the application has closed it. */
+  /** Why the view has closed, unless the application has closed it. Or why a `'stale'` view lacks a key. */
   readonly error?: SinewError | undefined;
 }
 
@@ -34,6 +41,7 @@ export class View extends Resource implements Observable<Snapshot> {
   readonly subscribe: (listener: (snapshot: Snapshot) => void) => () => void;
 
   readonly #cell: Cell<Snapshot>;
+  readonly #findUnreadable: FindUnreadable;
   readonly #parts: Set<Part>;
   readonly #part: Part = {
     loggedOut: () => {
@@ -50,10 +58,11 @@ export class View extends Resource implements Observable<Snapshot> {
   #stopListening = nothing;
 
   /** @internal */
-  constructor(session: Session, watch: Watch, signal: AbortSignal | undefined) {
+  constructor(session: Session, watch: Watch, findUnreadable: FindUnreadable, signal: AbortSignal | undefined) {
     super();
     const { connection } = session;
     this.#cell = new Cell<Snapshot>(new MapSnapshot(this.#shown, 'loading'), connection.listenerFailed);
+    this.#findUnreadable = findUnreadable;
     this.get = this.#cell.get;
     this.subscribe = this.#cell.subscribe;
     this.#parts = connection.parts.add(this.#part);
@@ -101,10 +110,16 @@ export class View extends Resource implements Observable<Snapshot> {
     let isComplete = false;
     let isStale = false;
     let mustReload = false;
+    let hasGap = false;
+    let mayHaveDeleted = false;
+    let unreadable = new Map<string, SinewError>();
 
     const show = (): void => {
       // One snapshot for each page keeps a burst of changes cheap.
-      if (isComplete && reader.isDrained && reader === this.#reader) this.#show(entries, isStale ? 'stale' : 'live');
+      if (!isComplete || !reader.isDrained || reader !== this.#reader) return;
+
+      const [error] = unreadable.values();
+      this.#show(entries, isStale || error ? 'stale' : 'live', error);
     };
 
     const current = (): Iterable<Entry> => entries.walk(({ value }) => value);
@@ -119,8 +134,24 @@ export class View extends Resource implements Observable<Snapshot> {
     this.#reader = reader;
 
     for await (const event of reader.events()) {
-      if (event.type === 'lagged' && (isComplete || entries.size > 0)) return true;
-      if (event.type === 'message') removals.added(event);
+      if (event.type === 'lagged') {
+        if (isComplete) return true;
+        hasGap = true;
+        mayHaveDeleted ||= entries.size > 0;
+      } else if (event.type === 'message') {
+        removals.added(event);
+        unreadable.delete(event.key);
+      } else if (event.type === 'caught-up' && hasGap) {
+        const found = await this.#explainGap(reader, entries);
+        // An unreadable key would leave the same gap each time. `removals` then finds the keys that were deleted in it.
+        if (!found || (mayHaveDeleted && found.size === 0)) return true;
+
+        unreadable = found;
+        for (const [key, error] of found) {
+          entries = entries.without(key);
+          session.connection.warn(error);
+        }
+      }
 
       if (event.type === 'message' && event.deleted) entries = entries.without(event.key);
       else if (event.type === 'message') entries = entries.with(event.key, event);
@@ -130,6 +161,19 @@ export class View extends Resource implements Observable<Snapshot> {
       show();
     }
     return reader !== this.#reader || mustReload;
+  }
+
+  /** A gap is a removed value, or one that this client cannot read. Returns the latter, unless it cannot find out now. */
+  async #explainGap(reader: Reader<Entry>, entries: Entries<Entry>): Promise<Map<string, SinewError> | undefined> {
+    const { nextSeq } = reader;
+    try {
+      return await this.#findUnreadable(
+        (key, last) => last < nextSeq && last > (entries.find(key)?.value.revision ?? 0),
+      );
+    } catch (error) {
+      if (isUnreachable(error) || !reader.isOpen) return undefined;
+      throw error;
+    }
   }
 }
 
