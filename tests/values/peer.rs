@@ -34,6 +34,18 @@ async fn act(client: &Client, task: &Value) -> Result<Value> {
         "send argument" => client.call_typed::<_, Value>(name, &value).await?[0].take(),
         "send message" => json!(client.message(name).json(&value).publish().await?),
         "send retained" => json!(client.message(name).json(&value).retain().publish().await?),
+        "send job" => json!(client.queue(&name).await?.push_json(&value).await?.seq),
+        "send key" => json!(client.bucket("values").await?.put_json(&name, &value).await?),
+        "receive job" if task["arrays"] == true => {
+            let mut worker = client.queue(&name).await?.messages().await?;
+            let job = worker.next().await.context("a job")?;
+            let described = describe_arrays(job.payload())?;
+            job.ack().await?;
+            described
+        }
+        "receive key" if task["arrays"] == true => {
+            describe_arrays(&client.bucket("values").await?.get(&name).await?.context("a value")?.value)?
+        }
         "receive result" if task["arrays"] == true => {
             describe_arrays(&client.call(name, json!(described).to_string()).await?.body)?
         }

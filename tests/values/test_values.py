@@ -85,7 +85,7 @@ def peers(tmp_path_factory):
         found = [
             Python(client),
             Program(client, "typescript", Python.sends, Python.receives),
-            Program(client, "rust", (*rust, "message", "retained"), rust),
+            Program(client, "rust", (*rust, "message", "retained", "job", "key"), rust),
             Command(near["client"][0]),
             Http(near["protocols"][0]),
         ]
@@ -95,7 +95,7 @@ def peers(tmp_path_factory):
         with_arrays = {
             "python with arrays": Python(client, "numpy", numpy.ndarray | dict[str, numpy.ndarray]),
             "typescript with arrays": Program(client, "typescript", (), Python.receives, reads_arrays=True),
-            "rust with arrays": Program(client, "rust", (), rust, reads_arrays=True),
+            "rust with arrays": Program(client, "rust", (), (*rust, "job", "key"), reads_arrays=True),
         }
         assert client.settle(60).missing == 0
         yield {peer.name: peer for peer in found} | typed | with_arrays
