@@ -3,6 +3,7 @@
 import contextlib
 import json
 import signal
+import socket
 import subprocess
 import sys
 
@@ -146,9 +147,13 @@ def test_a_host_with_a_port_is_an_address():
 
 
 def test_a_host_with_a_port_is_reached_without_udp() -> None:
-    with sinew.blocking.embedded(listen=["tls://127.0.0.1:0"]) as host:
-        url = next(url for url in host.node.addresses if url.startswith("tls://"))
-        with sinew.blocking.connect(url.removeprefix("tls://")) as client:
+    with socket.create_server(("127.0.0.1", 0)) as probe:
+        port = f"127.0.0.1:{probe.getsockname()[1]}"
+    with socket.socket(socket.AF_UNIX) as taken:
+        # Another host has no local socket.
+        if sys.platform == "linux":
+            taken.bind(f"\0sinew-{port}")
+        with sinew.blocking.embedded(listen=[f"tls://{port}"]) as host, sinew.blocking.connect(port) as client:
             assert client.connection.node == host.node.id
 
 

@@ -5,7 +5,7 @@ import socket
 import subprocess
 import threading
 
-from nodes import PATIENCE, SINEW, environment, wait_until
+from nodes import PATIENCE, SINEW, Nodes, environment, wait_until
 
 DEFAULT = ("127.0.0.1", 4400)
 
@@ -14,6 +14,16 @@ def copy(source, sink):
     with contextlib.suppress(OSError), source:
         while data := source.recv(65536):
             sink.sendall(data)
+
+
+def test_it_uses_the_local_socket(nodes: Nodes) -> None:
+    node = nodes.node(listen=["tls://{}:{}".format(*DEFAULT)])
+    with subprocess.Popen([SINEW, "sub", "t"], env=environment(node.home)) as subscriber:
+        try:
+            wait_until(lambda: node.metric("sinew_subscriptions") == 1, "it has subscribed")
+            assert [client["transport"] for client in node.api("clients") if client["subscriptions"]] == ["local"]
+        finally:
+            subscriber.kill()
 
 
 def test_it_uses_tls_even_if_a_starting_node_answers_over_quic_first(nodes):

@@ -5,6 +5,7 @@ mod admin_token;
 mod compose;
 mod driver;
 mod full_disk;
+mod local_socket;
 mod mesh_nat;
 mod mesh_networks;
 mod mesh_partition;

@@ -43,6 +43,11 @@ impl Trust {
         };
         Ok(Self { realm: Some(pinned), nodes: Vec::new() })
     }
+
+    /// Whether a node has to prove anything.
+    pub(crate) const fn verifies_nodes(&self) -> bool {
+        self.realm.is_some() || !self.nodes.is_empty()
+    }
 }
 
 /// The realm of an identity file or pin. It outlives reconnects, because the verifier remembers the newest list.

@@ -134,6 +134,9 @@ impl Builder {
     /// 2. the variable `SINEW_SERVER`, the context saved by `sinew context`, or the servers of `SINEW_IDENTITY`. The
     ///    variables and the context also supply the realm and the identity, unless the builder has them;
     /// 3. the node on this host: on port 4400, over TLS or else QUIC.
+    ///
+    /// On Linux, the client reaches the node on this host, and a `host:port` on loopback, through a Unix socket if it can.
+    /// That is faster, and gives the same permissions as the port.
     pub fn server(self, address: impl AsRef<str>) -> Self {
         self.servers([address])
     }
@@ -359,8 +362,7 @@ impl Builder {
         let Self { realm, name, identity, dialer, credentials, mut config, features, discovers_servers, .. } = self;
         let profile = dialer.as_ref().map(Dialer::identity).or(identity.as_ref()).and_then(Identity::profile);
         let trust = Trust::new(profile, &credentials)?;
-        let verifies_nodes = trust.realm.is_some() || !trust.nodes.is_empty();
-        if discovers_servers && verifies_nodes && config.reconnect.max_attempts != Some(0) {
+        if discovers_servers && trust.verifies_nodes() && config.reconnect.max_attempts != Some(0) {
             servers.allow_discovery();
         }
 
@@ -392,7 +394,8 @@ impl Builder {
         let dialer = dialer.unwrap_or_else(|| Dialer::new(identity.unwrap_or_else(Identity::generate), link));
         let login = credentials.login.clone();
         let (login_id, limit) = (config.login_id.clone(), config.connect_timeout);
-        let connector = Connector { dialer: dialer.clone(), hello, trust, login, login_id, limit };
+        let local = servers.with_local_socket();
+        let connector = Connector { dialer: dialer.clone(), hello, trust, login, login_id, local, limit };
         let shared = connect_and_spawn(servers, connector, config).await?;
         Ok(Client::new(shared, dialer, credentials))
     }

@@ -27,6 +27,8 @@ pub(crate) struct Connector {
     pub(crate) login: Option<Arc<Login>>,
     /// What a node has last named as the id of the client's login.
     pub(crate) login_id: Arc<parking_lot::Mutex<Option<PeerId>>>,
+    /// The servers whose local socket is tried first.
+    pub(crate) local: Vec<Address>,
     /// The timeout for one server.
     pub(crate) limit: Duration,
 }
@@ -46,6 +48,18 @@ pub(crate) struct Established {
 
 /// A node in this process always answers, but may let its clients wait for up to 40 s while it joins a slow realm.
 const EMBEDDED_JOIN: Duration = Duration::from_secs(45);
+
+/// How long another user's process on a local socket has for its proof. That is half of a server's head start, so that
+/// a process that keeps silent cannot drive the client away from the node that holds the port.
+#[cfg(unix)]
+const LOCAL_PROOF: Duration = Duration::from_millis(250);
+
+/// A link on which the node has answered the hello, and has proven all that the client demands.
+struct Introduced {
+    greeting: Greeting,
+    answer: Control,
+    round_trip: Duration,
+}
 
 /// Dials a server and exchanges the greeting, within the connect timeout or six round trips.
 pub(crate) async fn establish(connector: &Connector, server: &Address) -> Result<Established, ConnectError> {
@@ -73,36 +87,103 @@ async fn dial(
     secret: Option<SecretLogin>,
 ) -> Result<Established, ConnectError> {
     let (begun, timed_out) = (clock::now(), |limit| ConnectError::Timeout { server: server.clone(), limit });
-    let link =
-        timeout(connector.limit, connector.dialer.dial(server)).await.map_err(|_| timed_out(connector.limit))??;
+    let rest_of = |limit: Duration| limit.saturating_sub(clock::since(begun));
+
+    if connector.local.contains(server) {
+        let local = timeout(connector.limit, Box::pin(dial_local(connector, server, secret.clone()))).await;
+        if let Some(ended) = local.map_err(|_| timed_out(connector.limit))? {
+            return ended;
+        }
+    }
+
+    let link = timeout(rest_of(connector.limit), connector.dialer.dial(server)).await;
+    let link = link.map_err(|_| timed_out(connector.limit))??;
     let is_embedded = matches!(server, Address::Memory(_));
     let greeting = Greeting::new(link, if is_embedded { connector.limit.max(EMBEDDED_JOIN) } else { connector.limit });
     let limit = greeting.timeout();
-    let greeted =
-        timeout(limit.saturating_sub(clock::since(begun)), greet(connector, server.clone(), greeting, secret)).await;
-    greeted.map_err(|_| timed_out(limit))?
+    let greet = async { enter(connector, server.clone(), introduce(connector, server, greeting).await?, secret).await };
+    timeout(rest_of(limit), greet).await.map_err(|_| timed_out(limit))?
 }
 
-async fn greet(
+/// Connects through the local socket of the server's port. `None` if the client is to dial the port itself.
+async fn dial_local(
     connector: &Connector,
-    server: Address,
-    mut greeting: Greeting,
+    server: &Address,
     secret: Option<SecretLogin>,
-) -> Result<Established, ConnectError> {
+) -> Option<Result<Established, ConnectError>> {
+    let introduced = introduce_locally(connector, server).await?;
+    match enter(connector, server.clone(), introduced, secret).await {
+        Err(error @ (ConnectError::Link { .. } | ConnectError::Protocol { .. })) => {
+            tracing::debug!(%error, "the local socket is passed over");
+            None
+        }
+        // The port would give the same refusal, and the node would count it twice.
+        ended => Some(ended),
+    }
+}
+
+/// Any user can take the name of a local socket. So its listener must be this user or root, or prove the realm or a
+/// pinned key. Until then, nothing that it does counts.
+#[cfg(unix)]
+async fn introduce_locally(connector: &Connector, server: &Address) -> Option<Introduced> {
+    let socket = sinew_link::LocalSocket::connect(server).await?;
+    let is_trusted = socket.is_trusted();
+    if !is_trusted && !connector.trust.verifies_nodes() {
+        return None;
+    }
+
+    // The other half of the time is for the port.
+    let half = connector.limit / 2;
+    let introducing = async {
+        let link = timeout(half, connector.dialer.dial_local(socket)).await;
+        let link = link.map_err(|_| ConnectError::Timeout { server: server.clone(), limit: half })??;
+        introduce(connector, server, Greeting::new(link, connector.limit)).await
+    };
+
+    let introduced =
+        if is_trusted { introducing.await } else { timeout(LOCAL_PROOF.min(half), introducing).await.ok()? };
+    introduced.inspect_err(|error| tracing::debug!(%error, "the local socket is passed over")).ok()
+}
+
+#[cfg(not(unix))]
+async fn introduce_locally(_: &Connector, _: &Address) -> Option<Introduced> {
+    None
+}
+
+/// Sends the hello, which holds no secret, and checks who the node is.
+async fn introduce(
+    connector: &Connector,
+    server: &Address,
+    mut greeting: Greeting,
+) -> Result<Introduced, ConnectError> {
     let Connector { hello, trust, login, .. } = connector;
     if !trust.nodes.is_empty() && !trust.nodes.contains(&greeting.peer) {
         let problem = format!("its key {} is not pinned", greeting.peer);
-        return Err(ConnectError::UntrustedNode { server, realm: hello.realm.clone(), problem });
+        return Err(ConnectError::UntrustedNode { server: server.clone(), realm: hello.realm.clone(), problem });
     }
 
     let started = clock::now();
-    let mut answer = exchange(&mut greeting, &server, &Control::Hello(hello.clone())).await?;
+    let answer = exchange(&mut greeting, server, &Control::Hello(hello.clone())).await?;
     let round_trip = clock::since(started);
 
+    if login.is_some() || trust.realm.is_some() {
+        check_proof(connector, &answer, greeting.peer, server)?;
+    }
+    Ok(Introduced { greeting, answer, round_trip })
+}
+
+/// Logs in, and reads the welcome.
+async fn enter(
+    connector: &Connector,
+    server: Address,
+    introduced: Introduced,
+    secret: Option<SecretLogin>,
+) -> Result<Established, ConnectError> {
+    let Connector { hello, trust, login, .. } = connector;
+    let Introduced { mut greeting, mut answer, round_trip } = introduced;
+
     if let Some(login) = login {
-        let takes_logins = matches!(answer, Control::LoginWanted { .. });
-        check_proof(connector, answer, greeting.peer, &server)?;
-        if !takes_logins {
+        if !matches!(answer, Control::LoginWanted { .. }) {
             return Err(ConnectError::OldNode { server });
         }
 
@@ -112,7 +193,6 @@ async fn greet(
         };
         answer = exchange(&mut greeting, &server, &Control::Login(secret)).await?;
     } else if let Some(realm) = &trust.realm {
-        check_proof(connector, answer, greeting.peer, &server)?;
         answer = exchange(&mut greeting, &server, &Control::Certificate(realm.certificate.clone())).await?;
     }
 
@@ -168,14 +248,14 @@ async fn read_answer(
 }
 
 /// Requires the answer to the hello to prove that `node` belongs to the realm.
-fn check_proof(connector: &Connector, answer: Control, node: PeerId, server: &Address) -> Result<(), ConnectError> {
+fn check_proof(connector: &Connector, answer: &Control, node: PeerId, server: &Address) -> Result<(), ConnectError> {
     let realm = connector.trust.realm.as_ref();
     let name = realm.map_or(&connector.hello.realm, |realm| &realm.name);
     let untrusted = |problem| ConnectError::UntrustedNode { server: server.clone(), realm: name.clone(), problem };
     match answer {
         Control::NodeProof { proof, certificate } | Control::LoginWanted { proof, certificate } => {
             // Without a realm, the node's own key is pinned.
-            let verified = realm.map_or(Ok(()), |realm| realm.verify(node, &proof, certificate.as_deref()));
+            let verified = realm.map_or(Ok(()), |realm| realm.verify(node, proof, certificate.as_deref()));
             verified.map_err(|error| untrusted(error.to_string()))
         }
         Control::Goodbye(goodbye) => {

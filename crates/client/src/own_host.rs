@@ -33,8 +33,8 @@ enum Answer {
 
 /// The addresses of the node on this host, fastest first.
 ///
-/// Its Unix socket would be faster still, but allows everything, whatever the node's access list says.
-pub(crate) fn this_host() -> Vec<Address> {
+/// The socket in its data directory is not among them, because it allows everything, whatever the access list says.
+pub fn this_host() -> Vec<Address> {
     let (host, port) = ("127.0.0.1".to_owned(), DEFAULT_PORT);
     vec![Address::Tls { host: host.clone(), port }, Address::Quic { host, port }]
 }

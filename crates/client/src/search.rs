@@ -89,6 +89,19 @@ impl Servers {
         Ok(Self { own_host, ..Self::new(list)? })
     }
 
+    /// The addresses for which the client first tries the local socket: those on loopback at which it may use either
+    /// transport. A program that has named one transport gets that one.
+    pub(crate) fn with_local_socket(&self) -> Vec<Address> {
+        let has_both = |server: &Address| {
+            let (Address::Quic { host, port } | Address::Tls { host, port }) = server else { return false };
+            self.list.contains(&Address::Quic { host: host.clone(), port: *port })
+                && self.list.contains(&Address::Tls { host: host.clone(), port: *port })
+        };
+
+        let configured = self.list.iter().filter(|server| server.is_loopback() && has_both(server)).cloned();
+        configured.chain(this_host().into_iter().filter(|_| self.own_host != OwnHost::Ignored)).collect()
+    }
+
     /// The number of nodes other than that of the current or last connection. The node on this host may not exist.
     pub(crate) fn others(&self) -> usize {
         if self.is_one_node { 0 } else { self.list.len() - usize::from(self.is_at_first()) }
@@ -357,6 +370,17 @@ mod tests {
         for text in ["node1", "tls:node1", "unix:/run/sinew.sock"] {
             assert_eq!(parse_server(text), Err(AddressError::NoScheme(text.to_owned())));
         }
+    }
+
+    #[test]
+    fn the_local_socket_replaces_no_transport_that_was_named_and_no_other_host() {
+        let list = |text| parse_servers(text).expect("is valid");
+        let named = Servers::new(list("a:1,tls://127.0.0.1:4400,quic://[::1]:1,localhost:2,unix:///a")).expect("some");
+        assert_eq!(named.with_local_socket(), list("localhost:2"));
+
+        assert_eq!(Servers::of_one_node(this_host()).expect("some").with_local_socket(), this_host());
+        assert_eq!(Servers::of_identity(list("a:1"), true).expect("some").with_local_socket(), this_host());
+        assert!(Servers::of_identity(list("a:1"), false).expect("some").with_local_socket().is_empty());
     }
 
     #[test]

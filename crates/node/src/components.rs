@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use sinew_connection::clock;
 use sinew_core::Budget;
-use sinew_link::{Address, Identity, Listener};
+use sinew_link::{Address, BindError, Identity, Listener};
 use sinew_observe::{
     Allowance, Health, Metrics, Queues, Readings, Registry, Route, UsageMeter, Viewers, register_node_info,
     wall_clock_ms,
@@ -16,6 +16,7 @@ use sinew_replica::serve::Streams;
 use sinew_survey::Survey;
 use sinew_wire::PeerId;
 use tokio_util::sync::DropGuard;
+use tracing::{debug, warn};
 
 use crate::access::AccessSetup;
 use crate::handles::Handles;
@@ -79,6 +80,7 @@ impl Components {
         let listeners = Listener::bind_all(&config.listeners(), identity, &component_config::link(config)).await?;
         let mut listeners: Vec<_> = listeners.into_iter().map(|listener| listener.behind(config.proxies())).collect();
         let addresses: Vec<Address> = listeners.iter().map(Listener::address).collect();
+        let local_sockets = bind_local_sockets(&listeners, identity);
         let of_mesh: Vec<_> =
             config.mesh_listeners().iter().filter_map(|text| sinew_overlay::socket_of(text)).collect();
         let shared_ports = listeners.iter_mut().filter_map(|listener| listener.share(&of_mesh)).collect();
@@ -124,6 +126,9 @@ impl Components {
             lifetime.upkeep.add_listener(&listener);
             tasks.add_listener(health, listener.address(), gateway.serve(listener, leaves.on_leaf()));
         }
+        for listener in local_sockets {
+            let _ends_with_the_gateway = gateway.serve(listener, leaves.on_leaf());
+        }
         let handles = Arc::new(Handles {
             node: peer,
             name: config.node_name(),
@@ -160,6 +165,16 @@ impl Components {
         routes.push(uplinks::route(&leaves));
         Ok(Self { handles, protocol_server, leaves, routes, retained, access, log_guard })
     }
+}
+
+/// The node works without these sockets, because its clients then use the port.
+fn bind_local_sockets(listeners: &[Listener], identity: &Identity) -> Vec<Listener> {
+    let report = |error: &BindError| match error {
+        BindError::InUse(_) => warn!(%error, "no local socket: clients on this host use the port, which is slower"),
+        _ => debug!(%error, "no local socket"),
+    };
+    let bound = listeners.iter().flat_map(|listener| listener.bind_local(identity));
+    bound.filter_map(|bound| bound.inspect_err(report).ok()).collect()
 }
 
 fn services(pubsub: &PubSub, realm: &Realm, streams: &Streams) -> Services {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use sinew_access::{InviteFile, Realm};
-use sinew_client::defaults::is_one_port;
+use sinew_client::defaults::{is_one_port, this_host};
 use sinew_client::{Address, Builder, Client, Identity};
 
 use super::local;
@@ -42,7 +42,7 @@ impl Target {
             if identity.is_none() {
                 // Falling back to loopback during a restart of the node would change the client's permissions.
                 if !matches!(socket, Address::Unix(path) if path.exists()) {
-                    servers = common.servers();
+                    servers = this_host();
                 }
                 servers.insert(0, socket.clone());
             }

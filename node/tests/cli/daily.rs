@@ -245,6 +245,9 @@ async fn flags_and_variables_override_a_context() -> Result<()> {
 async fn a_host_with_a_port_is_reached_without_udp() -> Result<()> {
     let mut launch = Launch::new(&[])?;
     launch.listen.retain(|url| url.starts_with("tls://"));
+    // Another host has no local socket.
+    let taken = tokio::net::UnixSocket::new_stream()?;
+    taken.bind(launch.listen[0].replace("tls://", "\0sinew-"))?;
     let node = launch.start().await?;
     let (user, url) = (User::new()?, node.url("tls"));
     let server = url.trim_start_matches("tls://");

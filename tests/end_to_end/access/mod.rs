@@ -6,6 +6,8 @@ mod discovery;
 mod editing;
 mod ended;
 mod leaves;
+#[cfg(target_os = "linux")]
+mod local_socket;
 mod matrix;
 mod nodes;
 mod plant;

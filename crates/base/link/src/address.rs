@@ -20,6 +20,8 @@ pub enum Transport {
     Wss,
     /// A Unix stream socket.
     Unix,
+    /// A Unix stream socket that stands for a port on loopback, and that every user of the host can reach.
+    Local,
     /// Memory of this process.
     Memory,
     /// A direct or relayed stream of the overlay: [`Link::over`](crate::Link::over).
@@ -27,13 +29,14 @@ pub enum Transport {
 }
 
 impl Transport {
-    /// The transport's name, which is also the scheme of its addresses.
+    /// The transport's name, which is also the scheme of its addresses if it has any.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Quic => "quic",
             Self::Tls => "tls",
             Self::Wss => "wss",
             Self::Unix => "unix",
+            Self::Local => "local",
             Self::Memory => "memory",
             Self::Overlay => "overlay",
         }

@@ -14,12 +14,14 @@ use tracing::debug;
 
 use crate::address::WebAddress;
 use crate::carrier::Carrier;
+#[cfg(unix)]
+use crate::local_socket::LocalSocket;
 use crate::quic::Mark;
 use crate::race::{ATTEMPT_DELAY, race};
 use crate::resolver::resolve;
 use crate::tls::Credentials;
 #[cfg(unix)]
-use crate::unix_auth::Binding;
+use crate::unix_auth::{Binding, Process};
 use crate::web::dial::{Plane, first_host, open_websocket};
 use crate::{Address, DialError, Identity, Link, LinkConfig, LinkError, memory, quic, socket, tcp};
 
@@ -189,6 +191,14 @@ impl Dialer {
         self.dial_unix(&Address::Unix(path.to_owned()), path, Some(peer), Binding::Processes).await
     }
 
+    /// Opens a link on a local socket, and accepts any peer there. The peer's key is that of the process that listens,
+    /// because no third process can pass the handshake on. Dropping the future cancels the dial.
+    #[cfg(unix)]
+    pub async fn dial_local(&self, socket: LocalSocket) -> Result<Link, DialError> {
+        let (stream, address) = socket.into_parts();
+        self.with_timeout(&address, self.open_unix(&address, stream, None, Binding::Local(Process::this()))).await
+    }
+
     /// Boxed so that it is compiled here, and not again in every crate that awaits it.
     fn dial_boxed<'a>(
         &'a self,
@@ -322,14 +332,24 @@ impl Dialer {
     ) -> Result<Link, DialError> {
         let dialling = async {
             let stream = tokio::net::UnixStream::connect(path).await;
-            let mut stream = stream.map_err(|error| DialError::from_io(address, error))?;
-            let remote = crate::unix::name_of_peer(&stream);
-            let peer = crate::unix_auth::connect(&mut stream, &self.0.identity, expected, binding).await;
-            let peer = peer.map_err(|error| DialError::from_link(address, error, expected))?;
-            Link::unix(peer, stream, remote, &self.0.config)
-                .map_err(|error| DialError::from_link(address, error, expected))
+            let stream = stream.map_err(|error| DialError::from_io(address, error))?;
+            self.open_unix(address, stream, expected, binding).await
         };
         self.with_timeout(address, dialling).await
+    }
+
+    #[cfg(unix)]
+    async fn open_unix(
+        &self,
+        address: &Address,
+        mut stream: tokio::net::UnixStream,
+        expected: Option<PeerId>,
+        binding: Binding,
+    ) -> Result<Link, DialError> {
+        let failed = |error| DialError::from_link(address, error, expected);
+        let remote = crate::unix::name_of_peer(&stream);
+        let peer = crate::unix_auth::connect(&mut stream, &self.0.identity, expected, binding).await.map_err(failed)?;
+        Link::unix(peer, binding.transport(), stream, remote, &self.0.config).map_err(failed)
     }
 
     async fn dial_memory(&self, address: &Address, name: &str, expected: Option<PeerId>) -> Result<Link, DialError> {

@@ -9,6 +9,7 @@
 //! | `tls://host:port` | TLS 1.3 over TCP | yes | libp2p certificate, both sides |
 //! | `wss://host/path` | the same inside a WebSocket, to an HTTP listener | yes | libp2p certificate, both sides |
 //! | `unix:///path` | Unix stream socket | no: it does not leave the host | signed challenge, both sides |
+//! | none: `LocalSocket` | Unix stream socket in place of a port on loopback | no: it does not leave the host | signed challenge, bound to both processes |
 //! | `memory://name` | memory of this process | no: it does not leave the process | none: both ends are one program |
 //! | none: [`WebAcceptor::unproven`] | a plain WebSocket, to an HTTP listener | if the listener has TLS | none: for clients only |
 //! | none: [`Link::over`] | any stream, such as one of the overlay | depends on the stream | by the caller |
@@ -44,6 +45,8 @@ mod knock;
 mod link;
 mod listen_address;
 mod listener;
+#[cfg(unix)]
+mod local_socket;
 mod memory;
 mod mesh;
 #[cfg(all(test, unix))]
@@ -94,6 +97,8 @@ pub use knock::{QUIC_KNOCK_BYTES, TCP_KNOCK_BYTES, knock_quic, knock_tcp};
 pub use link::Link;
 pub use listen_address::{HTTP_PORT, ListenAddress, ListenAddressError, Protocol, split_host};
 pub use listener::{Incoming, Listener, WebAcceptor};
+#[cfg(unix)]
+pub use local_socket::LocalSocket;
 pub use mesh::{MESH_STREAMS, MeshConnection, MeshEndpoint, MeshQuic, MeshStream};
 pub use probe::Probe;
 pub use profile::RealmProfile;

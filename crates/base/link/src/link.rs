@@ -38,12 +38,13 @@ impl Link {
     #[cfg(unix)]
     pub(crate) fn unix(
         peer: PeerId,
+        transport: Transport,
         stream: tokio::net::UnixStream,
         remote: String,
         config: &LinkConfig,
     ) -> Result<Self, crate::LinkError> {
         let (reader, writer) = crate::unix_stream::split(stream)?;
-        Ok(Self::new(peer, Transport::Unix, remote, ReadStream::Unix(reader), WriteStream::Unix(writer), config))
+        Ok(Self::new(peer, transport, remote, ReadStream::Unix(reader), WriteStream::Unix(writer), config))
     }
 
     pub(crate) fn memory(pipe: Pipe, config: &LinkConfig) -> Self {

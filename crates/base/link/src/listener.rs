@@ -10,6 +10,8 @@ use tokio::time::timeout;
 use tracing::debug;
 
 use crate::carrier::{ByteStream, Carrier};
+#[cfg(unix)]
+use crate::local_socket;
 use crate::memory::Pipe;
 #[cfg(feature = "proxy")]
 use crate::proxy::{Proxies, read_proxy_header};
@@ -19,7 +21,7 @@ use crate::shared_port::{Handed, OVERLAY_FIRST_BYTE, SharedPort, TcpArrival, can
 use crate::socket::Families;
 use crate::tls::Credentials;
 #[cfg(unix)]
-use crate::unix_auth::Binding;
+use crate::unix_auth::{Binding, Process};
 use crate::web::unproven;
 use crate::{
     AcceptError, Address, BindError, Identity, Link, LinkConfig, LinkError, Transport, memory, quic, socket, tcp,
@@ -231,6 +233,30 @@ impl Listener {
         let bound = crate::unix::bind(path)?;
         let socket = Socket::Unix { bound, identity: identity.clone(), binding: Binding::Processes };
         Ok(Self::new(socket, Address::Unix(path.to_owned()), config))
+    }
+
+    /// Binds the [local sockets](crate::LocalSocket) for the loopback addresses that this listener serves over TLS. Each
+    /// may fail alone, as when another process has taken its name. Needs a tokio runtime.
+    #[cfg(unix)]
+    pub fn bind_local(&self, identity: &Identity) -> Vec<Result<Self, BindError>> {
+        let Socket::Tls { listener, .. } = &self.socket else { return Vec::new() };
+        let ports = listener.local_addr().into_iter().flat_map(|bound| local_socket::ports_of(bound, self.families));
+
+        // Where a load balancer connects from loopback, the port gives nobody the rights of this host.
+        #[cfg(feature = "proxy")]
+        let ports = ports.filter(|port| {
+            let sources = [port.ip(), std::net::Ipv4Addr::LOCALHOST.into()];
+            !sources.into_iter().any(|source| self.proxies.includes(source, port.port()))
+        });
+
+        let bind = |port| {
+            let address = local_socket::address_of(port);
+            let bound = crate::unix::bind_abstract(&local_socket::path_of(port));
+            let bound = bound.map_err(|error| BindError::from_io(&address, error))?;
+            let socket = Socket::Unix { bound, identity: identity.clone(), binding: Binding::Local(Process::this()) };
+            Ok(Self::new(socket, address, &self.config))
+        };
+        ports.map(bind).collect()
     }
 
     fn new(socket: Socket, address: Address, config: &LinkConfig) -> Self {
@@ -450,6 +476,11 @@ impl Incoming {
                 let has_spoken = matches!(stream.peek(&mut first).await, Ok(1));
                 Ok(has_spoken && !(first == [OVERLAY_FIRST_BYTE] && self.hand_over()))
             }
+            // A client that cannot use this socket goes on to the port, so this is no failure.
+            #[cfg(unix)]
+            Attempt::Unix { stream, binding: Binding::Local(_), .. } => {
+                Ok(Process::at_other_end(stream).is_ok() && crate::unix::spoken(stream).await.unwrap_or(false))
+            }
             #[cfg(unix)]
             Attempt::Unix { stream, .. } => {
                 // The handshake will report any error.
@@ -500,7 +531,7 @@ impl Incoming {
             #[cfg(unix)]
             Attempt::Unix { mut stream, identity, binding } => {
                 let accepted = timeout(limit, crate::unix_auth::accept(&mut stream, &identity, binding)).await;
-                Link::unix(accepted.map_err(timed_out)??, stream, remote, &config)?
+                Link::unix(accepted.map_err(timed_out)??, binding.transport(), stream, remote, &config)?
             }
             Attempt::Memory(pipe) => Link::memory(pipe, &config),
         };

@@ -97,6 +97,12 @@ pub(crate) fn bind(path: &Path) -> Result<Bound, BindError> {
     Ok(Bound { listener, file: SocketFile(Arc::new(Mutex::new(Some(listening)))) })
 }
 
+/// Binds a name in the abstract namespace, which has no file and no permissions.
+pub(crate) fn bind_abstract(path: &Path) -> io::Result<Bound> {
+    let (_never_replaced, listener) = watch::channel(Arc::new(UnixListener::bind(path)?));
+    Ok(Bound { listener, file: SocketFile(Arc::default()) })
+}
+
 fn listen(path: &Path) -> io::Result<UnixListener> {
     let listener = UnixListener::bind(path)?;
     fs::set_permissions(path, Permissions::from_mode(0o600)).inspect_err(|_| _ = fs::remove_file(path))?;
@@ -118,15 +124,15 @@ fn remove_stale(path: &Path, address: &Address) -> Result<(), BindError> {
     }
 }
 
-/// Waits until the stream has data or has ended. Cancel safe.
-pub(crate) async fn spoken(stream: &UnixStream) -> io::Result<()> {
+/// Waits until the stream has data, or has ended without any. Cancel safe.
+pub(crate) async fn spoken(stream: &UnixStream) -> io::Result<bool> {
     loop {
         // A new stream always reports readiness. A peek that would block clears it.
         stream.readable().await?;
         let look = || SockRef::from(stream).peek(&mut [MaybeUninit::uninit()]);
         match stream.try_io(Interest::READABLE, look) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-            looked => return looked.map(drop),
+            looked => return looked.map(|count| count > 0),
         }
     }
 }

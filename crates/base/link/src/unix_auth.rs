@@ -16,26 +16,41 @@
 //! Two nodes must not trust the other processes of their user either. With [`Binding::Processes`] they append both
 //! process ids to the transcript, as the kernel reports them. A process that passes the handshake on between two
 //! sockets is the peer of each node, so the nodes sign different transcripts and the handshake fails.
+//! [`Binding::Local`] does the same across users, for a socket that no directory protects.
 
 use std::io;
 
 use sinew_wire::PeerId;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
+use tokio::net::unix::UCred;
 
 use crate::error::HUNG_UP;
 use crate::identity::verify;
 use crate::unix::namespace;
-use crate::{Identity, LinkError};
+use crate::{Identity, LinkError, Transport};
 
 const MAGIC: &[u8; 8] = b"sinew/1\n";
 const DOMAIN: &[u8; 12] = b"sinew/1 unix";
 const SIGNATURE: usize = 64;
 
+/// Linux reports this id for every user from outside the reader's user namespace, so it identifies nobody.
+const UNMAPPED_USER: u32 = 65_534;
+
 #[derive(Debug, Clone, Copy)]
 enum Role {
     Dialer = 1,
     Listener = 2,
+}
+
+impl Role {
+    /// The dialer's value, and then the listener's.
+    const fn order<T: Copy>(self, ours: T, theirs: T) -> [T; 2] {
+        match self {
+            Self::Dialer => [ours, theirs],
+            Self::Listener => [theirs, ours],
+        }
+    }
 }
 
 /// What the signatures cover besides the nonces and the keys. Both sides must choose the same.
@@ -44,29 +59,66 @@ pub(crate) enum Binding {
     None,
     /// The processes at the two ends of the socket, which must have the same user and the same namespaces.
     Processes,
+    /// The processes at the two ends of a local socket, and their users. This is our end, as the kernel has recorded it.
+    Local(Process),
 }
 
 impl Binding {
+    pub(crate) const fn transport(self) -> Transport {
+        if matches!(self, Self::Local(_)) { Transport::Local } else { Transport::Unix }
+    }
+
     /// The end of the transcript, as the side with this role sees it.
     fn bytes(self, stream: &UnixStream, role: Role) -> Result<Vec<u8>, LinkError> {
-        if matches!(self, Self::None) {
-            return Ok(Vec::new());
+        match self {
+            Self::None => Ok(Vec::new()),
+            Self::Processes => {
+                let peer = stream.peer_cred()?;
+                let [dialer, listener] = role.order(std::process::id(), visible_id(&peer)?);
+
+                // Each side names the other's user, so the transcripts are equal only if the users are.
+                let mut bytes = [dialer, listener, peer.uid()].map(u32::to_le_bytes).concat();
+                bytes.extend(namespaces()?);
+                Ok(bytes)
+            }
+            Self::Local(ours) => {
+                // The users count too, because the id of a process that has ended is given to another one.
+                let [dialer, listener] = role.order(ours, Process::at_other_end(stream)?);
+                Ok([dialer.id, listener.id, dialer.user, listener.user].map(u32::to_le_bytes).concat())
+            }
         }
-
-        let peer = stream.peer_cred()?;
-        let theirs = peer.pid().and_then(|pid| u32::try_from(pid).ok()).filter(|pid| *pid != 0);
-        let theirs = theirs.ok_or_else(|| LinkError::Handshake("the peer's process is not visible".to_owned()))?;
-        let ours = std::process::id();
-        let processes = match role {
-            Role::Dialer => [ours, theirs],
-            Role::Listener => [theirs, ours],
-        };
-
-        // Each side names the other's user, so the transcripts are equal only if the users are.
-        let mut bytes = [processes[0], processes[1], peer.uid()].map(u32::to_le_bytes).concat();
-        bytes.extend(namespaces()?);
-        Ok(bytes)
     }
+}
+
+/// One end of a Unix socket.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Process {
+    id: u32,
+    user: u32,
+}
+
+impl Process {
+    pub(crate) fn this() -> Self {
+        Self { id: std::process::id(), user: rustix::process::geteuid().as_raw() }
+    }
+
+    /// Fails if the peer's process or its user has no id in this process's namespaces.
+    pub(crate) fn at_other_end(stream: &UnixStream) -> Result<Self, LinkError> {
+        let peer = stream.peer_cred()?;
+        if peer.uid() == UNMAPPED_USER {
+            return Err(LinkError::Handshake("the peer's user is not visible".to_owned()));
+        }
+        Ok(Self { id: visible_id(&peer)?, user: peer.uid() })
+    }
+
+    pub(crate) const fn user(self) -> u32 {
+        self.user
+    }
+}
+
+fn visible_id(peer: &UCred) -> Result<u32, LinkError> {
+    let id = peer.pid().and_then(|pid| u32::try_from(pid).ok()).filter(|pid| *pid != 0);
+    id.ok_or_else(|| LinkError::Handshake("the peer's process is not visible".to_owned()))
 }
 
 /// Identifies the network namespace and the PID namespace of this process. Processes can link as nodes through a Unix
@@ -126,8 +178,12 @@ pub(crate) async fn accept(
     let bound = binding.bytes(stream, Role::Listener)?;
     let dialer = Hello::read(stream).await?;
     let listener = Hello::new(identity);
-    stream.write_all(&listener.encode()).await?;
-    stream.write_all(&identity.sign(&transcript(Role::Listener, &dialer, &listener, &bound))).await?;
+
+    // One write wakes the dialer once.
+    let mut answer = listener.encode();
+    answer.extend(identity.sign(&transcript(Role::Listener, &dialer, &listener, &bound)));
+    stream.write_all(&answer).await?;
+
     check(stream, &dialer.peer, &transcript(Role::Dialer, &dialer, &listener, &bound)).await?;
     Ok(dialer.peer)
 }

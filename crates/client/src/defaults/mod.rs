@@ -11,6 +11,7 @@ use sinew_link::Address;
 use self::contexts::{Contexts, NONE};
 pub use self::variables::Variables;
 use crate::error::messages::ConnectError;
+pub use crate::own_host::this_host;
 use crate::search::parse_servers;
 pub use crate::search::{is_one_port, parse_server};
 

@@ -150,6 +150,7 @@ impl AccessControl {
 pub fn origin_of_link(greeting: &Greeting) -> Origin {
     match (greeting.transport, greeting.remote.parse()) {
         (Transport::Unix | Transport::Memory, _) => Origin::Owner,
+        (Transport::Local, _) => Origin::Loopback,
         (Transport::Quic | Transport::Tls, Ok(remote)) => origin_of_socket(remote, true),
         // A WebSocket from loopback may come from anywhere, through a proxy on this host.
         _ => Origin::Encrypted,

@@ -100,7 +100,9 @@ impl Denials {
         let Denial { key, source: Source { protocol, address, .. }, permissions, action, subject, reason, enforced } =
             denial;
         let name = permissions.and_then(|permissions| shown_name(key, permissions));
-        let ip = address.rsplit_once(':').map_or(address.as_str(), |(ip, _)| ip);
+        // On a Unix socket, the user stands for the IP address and the process for the port.
+        let ip =
+            address.rsplit_once(':').or_else(|| address.rsplit_once(" pid ")).map_or(address.as_str(), |(ip, _)| ip);
         let peer = key.map_or_else(|| Peer::Host(protocol, ip.to_owned(), name.clone()), Peer::Key);
         let (id, last) = ((peer, action, subject.to_owned()), now());
         let mut table = self.0.lock();

@@ -34,7 +34,7 @@ impl Path {
     pub fn new(transport: Transport, remote: &str) -> Self {
         match transport {
             Transport::Quic => Self::Quic,
-            Transport::Unix => Self::Unix,
+            Transport::Unix | Transport::Local => Self::Unix,
             Transport::Tls | Transport::Memory => Self::Tls,
             Transport::Overlay if remote.contains("/p2p-circuit") => Self::Relayed,
             Transport::Overlay if is_websocket(remote) => Self::Wss,

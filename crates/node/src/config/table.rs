@@ -187,7 +187,7 @@ declare! {
         proxy_ports as "proxy.ports": Vec<u16> = Vec::new(), PORTS;
         /// Which connections from the node's own host are local. By default, an HTTP request with `Forwarded`,
         /// `X-Forwarded-For`, `X-Real-IP` or `Sinew-Client-Address` is not. Use `always` if the proxy checks logins
-        /// itself, and `never` if it adds none of these headers. The Unix socket is always local.
+        /// itself, and `never` if it adds none of these headers. A `unix://` listener is always local.
         trust_loopback as "proxy.trust_loopback": TrustLoopback = TrustLoopback::UnlessForwarded, TRUST;
         /// Port of an HTTP listener on 127.0.0.1. This listener is skipped if the port is taken or another HTTP
         /// listener is configured. `sinew up` defaults to 4700, or to `off` if you configure your own `quic`, `tls` or
