@@ -121,6 +121,22 @@ need_commit() {
   git -C "$repository" cat-file -e "$1^{commit}" || fail "this clone lacks the commit $1; run: git fetch --unshallow"
 }
 
+# Prints the files that the linters of scripts check. They leave out those that are older than they are, also if git has
+# seen such a file move since.
+linted_files() {
+  local unchecked_until=ef1b4b9
+  need_commit $unchecked_until
+  {
+    git ls-tree -r --name-only $unchecked_until | sed 's/^/old\t/'
+    git log --topo-order --reverse --find-renames --diff-filter=R --name-status --format= $unchecked_until..HEAD
+    git diff --find-renames --diff-filter=R --name-status HEAD
+    git ls-files --cached --others --exclude-standard | sed 's/^/now\t/'
+  } | awk -F '\t' '
+    $1 == "old" { old[$2] }
+    $1 ~ /^R/ && $2 in old { old[$3] }
+    $1 == "now" && !($2 in old) { print $2 }'
+}
+
 # with_release SCRIPT: runs the script with the last release's binary and today's.
 with_release() {
   local released

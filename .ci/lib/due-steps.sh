@@ -25,8 +25,8 @@ declare -A covers=(
   ['exits of Python programs']='.ci/wheel python/sinew python/src python/tests/test_process.py'
   ['application hosts']='.ci/hosts tests/hosts python/sinew python/src .ci/nextjs tests/nextjs typescript/src typescript/package.json
     typescript/compile.js typescript/short-names.js docs/guides/typescript.md'
-  ['soak']='benches/soak benches/drivers/soak.rs benches/suite crates/messaging/pubsub/src crates/messaging/services/src crates/mesh/join/src crates/gateway/admission/src crates/gateway/peers/src'
-  ['benchmark with embedded nodes']='benches/compare benches/suite node/src/commands/bench crates/base/link/src/memory.rs'
+  ['soak']='benches/load/soak benches/drivers/soak.rs benches/suite crates/messaging/pubsub/src crates/messaging/services/src crates/mesh/join/src crates/gateway/admission/src crates/gateway/peers/src'
+  ['benchmark with embedded nodes']='benches/messages/compare benches/suite node/src/commands/bench crates/base/link/src/memory.rs'
   ['access under faults']='.ci/access benches/suite crates/base/access/src crates/mesh/join/src crates/gateway/admission/src crates/gateway/peers/src/access crates/node/src/access
     node/src/operator'
   ['promises']="$product $checker"

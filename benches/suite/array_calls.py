@@ -1,4 +1,4 @@
-"""The Python program of `benches/arrays`. Prints the median seconds of a call with 4 MB, as bytes and as an array."""
+"""The Python program of `benches/sdks/arrays`. Prints the median seconds of a call with 4 MB, as bytes and as an array."""
 
 import importlib
 import json

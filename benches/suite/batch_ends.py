@@ -1,4 +1,4 @@
-"""The programs of the row `batches` of `benches/pool`: ADDRESS for the worker, or ADDRESS PROCEDURE SECONDS for the callers."""
+"""The programs of the row `batches` of `benches/services/pool`: ADDRESS for the worker, or ADDRESS PROCEDURE SECONDS for the callers."""
 
 import asyncio
 import importlib

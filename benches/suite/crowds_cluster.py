@@ -1,4 +1,4 @@
-"""The servers of one measurement of `benches/crowds`, and what they spend on a load."""
+"""The servers of one measurement of `benches/messages/crowds`, and what they spend on a load."""
 
 import dataclasses
 import pathlib

@@ -1,4 +1,4 @@
-"""Counts what arrives on the connections of `benches/crowds`. It parses nothing, because it shares the cores with the servers."""
+"""Counts what arrives on the connections of `benches/messages/crowds`. It parses nothing, because it shares the cores with the servers."""
 
 import selectors
 import socket

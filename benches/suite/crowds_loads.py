@@ -1,4 +1,4 @@
-"""The loads of `benches/crowds`. Each starts its servers and prepares what it can before the clock starts."""
+"""The loads of `benches/messages/crowds`. Each starts its servers and prepares what it can before the clock starts."""
 
 import contextlib
 import random

@@ -1,4 +1,4 @@
-"""One end of a run of benches/embedded. Its only argument is the plan, as JSON.
+"""One end of a run of benches/sdks/embedded. Its only argument is the plan, as JSON.
 
 The start and the memory of this program are measured, so it imports a library only when its system needs it.
 """

@@ -1,4 +1,4 @@
-"""The programs of `benches/jobs`: SYSTEM ADDRESS COUNT CONCURRENCY, and `push` or `work`."""
+"""The programs of `benches/sdks/jobs`: SYSTEM ADDRESS COUNT CONCURRENCY, and `push` or `work`."""
 
 import asyncio
 import importlib

@@ -1,4 +1,4 @@
-"""One peer of `benches/own-traffic`. The arguments are SYSTEM ROLE NAME, and for Sinew its join file and data directory.
+"""One peer of `benches/mesh/own-traffic`. The arguments are SYSTEM ROLE NAME, and for Sinew its join file and data directory.
 
 Every peer serves a procedure, and prints the number of its peers when that changes. Before that, a peer with the role
 `caller` calls the first host until it answers, `writer` sets retained values, and `reader` waits until it has them all.

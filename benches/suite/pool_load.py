@@ -1,4 +1,4 @@
-"""The calls of `benches/pool`, and how long they take in one ideal shared queue."""
+"""The calls of `benches/services/pool`, and how long they take in one ideal shared queue."""
 
 import heapq
 import itertools

@@ -1,4 +1,4 @@
-"""Some rooms of benches/presence. Each user is a client that announces itself, and holds a view of its room.
+"""Some rooms of benches/services/presence. Each user is a client that announces itself, and holds a view of its room.
 
 It reads its plan and then its orders as lines of JSON, and answers each order with a line. All times are those of the monotonic clock,
 which the processes of a host share.

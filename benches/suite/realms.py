@@ -1,4 +1,4 @@
-"""Hubs and leaves for `benches/leaves`: realms of processes that keep their ports over a restart."""
+"""Hubs and leaves for `benches/mesh/leaves`: realms of processes that keep their ports over a restart."""
 
 import dataclasses
 import itertools

@@ -1,4 +1,4 @@
-"""Sinew and JetStream behind one interface, for benches/streams and benches/devices. The stream NAME stores the topics NAME.>."""
+"""Sinew and JetStream behind one interface, for benches/store/streams and benches/protocols/devices. The stream NAME stores the topics NAME.>."""
 
 import json
 import socket

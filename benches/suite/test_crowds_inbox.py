@@ -1,4 +1,4 @@
-"""`benches/crowds` counts each message once, and notices one that is missing."""
+"""`benches/messages/crowds` counts each message once, and notices one that is missing."""
 
 import socket
 import unittest

@@ -1,4 +1,4 @@
-"""The load of `benches/pool` is what it says, and so is the queue that it is compared with."""
+"""The load of `benches/services/pool` is what it says, and so is the queue that it is compared with."""
 
 import statistics
 import unittest

@@ -1,4 +1,4 @@
-"""The robot and the station of `benches/thin-link`. The arguments are SYSTEM ADDRESS FRAME_BYTES FRAME_HZ SECS END."""
+"""The robot and the station of `benches/messages/thin-link`. The arguments are SYSTEM ADDRESS FRAME_BYTES FRAME_HZ SECS END."""
 
 import importlib
 import json

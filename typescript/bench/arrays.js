@@ -1,4 +1,4 @@
-// The Node.js part of benches/arrays: ADDRESS. Prints the median seconds of an echo of 4 MB, as bytes and as an array.
+// The Node.js part of benches/sdks/arrays: ADDRESS. Prints the median seconds of an echo of 4 MB, as bytes and as an array.
 
 import { connect, serve } from 'sinew';
 import { NdArray, readArrays } from 'sinew/arrays';

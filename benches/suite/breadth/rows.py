@@ -8,7 +8,7 @@ from .payloads import KIB, MIB
 
 @dataclasses.dataclass(frozen=True)
 class Row:
-    """`case` names a function in this package, benches/growth.rs or typescript/bench/breadth. With `small`, the peer is Sinew with those arguments."""
+    """`case` names a function in this package, benches/drivers/growth.rs or typescript/bench/breadth. With `small`, the peer is Sinew with those arguments."""
 
     key: str
     feature: str
@@ -82,7 +82,7 @@ ROWS = [
     versus("blocking-call-stream", "streamed result", "100 B", "blocking_streamed", "grpc", "blocking_responder",
            size=100, count=1000),
 
-    # benches/compare, calls and streams have the rows of Rust against peers.
+    # benches/messages/compare, calls and streams have the rows of Rust against peers.
     growth("rs-lookup", "lookup among services", "lookup", 10, 2000, "crowd"),
     growth("rs-presence-load", "presence, load an entry", "presence_load", 100, 10_000, "crowd"),
     growth("rs-presence-update", "presence, update", "presence_update", 100, 10_000, "crowd"),
