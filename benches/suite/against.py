@@ -17,8 +17,8 @@ from .process import Failed, allow_many_files, foreign_secs, say
 from .report import number
 from .sinew import Sinew
 
-# The target duration of a run, and the number of deliveries in the run that calibrates it.
-SECS, TRIAL = 1.5, 100_000
+# The target duration of a run, and the most deliveries and bytes in the run that calibrates it.
+SECS, TRIAL, TRIAL_BYTES = 1.5, 100_000, 128 << 20
 # A pair is repeated when the host took more than this share of the cores' time from one of its runs ...
 STOLEN = 0.01
 # ... but at most half of a row's pairs are repeated. After that, the least disturbed pairs are used.
@@ -83,7 +83,7 @@ class Builds:
         if row.one_core:
             return [self.on_one_core(("old", "new") if n % 2 else ("new", "old"), row) for n in range(wanted)]
         # The first pair warms the caches and calibrates the message count. It is not counted.
-        count = TRIAL // row.load.subscribers
+        count = max(min(TRIAL, TRIAL_BYTES // row.load.size) // row.load.subscribers, 1)
         pair, done, calm = self.pair(("old", "new"), row, count), [], 0
         while calm < wanted and len(done) < wanted * (1 + REPEATED):
             pace = row.load.rate or min(pair[side]["msgs_per_s"] for side in self.programs) / row.load.subscribers
