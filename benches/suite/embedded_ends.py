@@ -120,7 +120,7 @@ class Zenoh(Blocking):
     def __init__(self, scheme: str) -> None:
         import zenoh
 
-        settings: dict[str, object] = {"scouting/multicast/enabled": False, "transport/shared_memory/enabled": False, "listen/endpoints": []}
+        settings: dict[str, object] = {"scouting/multicast/enabled": False, "listen/endpoints": []}
         settings["listen/endpoints" if SERVES else "connect/endpoints"] = [f"{scheme}/{PLAN['server']}:{PLAN['port']}"]
         if scheme == "quic":
             files = dict.fromkeys(["root_ca_certificate", "listen_certificate", "listen_private_key"], PLAN["pem"])
@@ -152,6 +152,34 @@ class Zenoh(Blocking):
                 return reply.ok.payload.to_bytes()
 
             time.sleep(0.001)
+
+
+class ZeroMq(Blocking):
+    def __init__(self) -> None:
+        import threading
+
+        import zmq
+
+        context = zmq.Context.instance()
+        pair = context.socket(zmq.PAIR)
+        self.calls: Any = context.socket(zmq.REP if SERVES else zmq.REQ)
+        for socket, port in (pair, PLAN["port"]), (self.calls, PLAN["second_port"]):
+            (socket.bind if SERVES else socket.connect)(f"tcp://{PLAN['server']}:{port}")
+
+        self.incoming = iter(pair.recv, None)
+        self.send = pair.send
+        self.call = self.request
+
+        if SERVES:
+            threading.Thread(target=self.answer, daemon=True).start()
+
+    def answer(self) -> None:
+        while True:
+            self.calls.send(self.calls.recv())
+
+    def request(self, body: bytes) -> bytes:
+        self.calls.send(body)
+        return self.calls.recv()
 
 
 class SinewAsyncio:
@@ -266,8 +294,14 @@ def measure(peer: Blocking | SinewAsyncio) -> dict[str, float]:
 
 
 def main() -> None:
-    system = PLAN["system"]
-    peer = Zenoh(system.removeprefix("zenoh-")) if system.startswith("zenoh-") else Sinew() if system == "sinew" else SinewAsyncio()
+    systems: dict[str, Callable[[], Blocking | SinewAsyncio]] = {
+        "sinew": Sinew,
+        "sinew-asyncio": SinewAsyncio,
+        "zenoh-tcp": lambda: Zenoh("tcp"),
+        "zenoh-quic": lambda: Zenoh("quic"),
+        "pyzmq": ZeroMq,
+    }
+    peer = systems[PLAN["system"]]()
 
     if SERVES:
         print("ready", flush=True)

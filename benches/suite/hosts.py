@@ -15,12 +15,19 @@ CARRIER_NAT = """table ip nat {
 COUNTER = "table ip count { chain out { type filter hook postrouting priority 0; oifname eth0 counter; }; }"
 
 
+def new_host(run: Run) -> tuple[int, list[str]]:
+    """The process that holds a host's namespaces, and the prefix that runs a command there.
+
+    Like a real host, it has shared memory of its own. Otherwise Zenoh's large messages would bypass the network.
+    """
+    holder = run.start(["unshare", "-n", "-m", "sh", "-c", "mount -t tmpfs tmpfs /dev/shm && echo ready && exec sleep infinity"])
+    holder.wait_for("^ready")
+    return holder.child.pid, ["nsenter", "-n", "-m", "-t", str(holder.child.pid)]
+
+
 class Namespace:
     def __init__(self, run: Run) -> None:
-        holder = run.start(["unshare", "-n", "sh", "-c", "echo ready; exec sleep infinity"])
-        holder.wait_for("^ready")
-        self.pid = holder.child.pid
-        self.prefix = ["nsenter", "-n", "-t", str(self.pid)]
+        self.pid, self.prefix = new_host(run)
 
         # Router solicitations would count as the host's traffic.
         self.execute("sysctl", "-qw", "net.ipv6.conf.default.disable_ipv6=1", "net.ipv4.ip_forward=1")

@@ -86,8 +86,6 @@ def with_sinew() -> None:
 def with_zenoh() -> None:
     zenoh = importlib.import_module("zenoh")
     config = zenoh.Config()
-    # All peers are on one machine, and must not bypass their links.
-    config.insert_json5("transport/shared_memory/enabled", "false")
     config.insert_json5("listen/endpoints", '["tcp/0.0.0.0:0"]')
     session = zenoh.open(config)
     _serving = session.declare_queryable(NAME, lambda query: query.reply(NAME, "here"))

@@ -80,8 +80,6 @@ def with_zenoh() -> None:
     zenoh = importlib.import_module("zenoh")
     config = zenoh.Config()
     config.insert_json5("scouting/multicast/enabled", "false")
-    # Both ends are on one machine, and must not bypass the link.
-    config.insert_json5("transport/shared_memory/enabled", "false")
     config.insert_json5("listen/endpoints", json.dumps([] if IS_ROBOT else [ADDRESS]))
     config.insert_json5("connect/endpoints", json.dumps([ADDRESS] if IS_ROBOT else []))
     session = zenoh.open(config)

@@ -5,9 +5,11 @@ import asyncio
 import itertools
 import json
 import subprocess
+import time
 from collections.abc import Callable, Iterator
 from typing import Any
 
+from .embedded import embedded_peer
 from .libraries import application, grpc_server
 from .payloads import noise, service
 
@@ -66,6 +68,17 @@ def blocking_responder(system: str, size: int, count: int = 0) -> Any:
     server = grpc_server(grpc.server(pool), lambda body, _: echo(body), lambda wish, _: items(wish))
     server.start()
     return server
+
+
+def embedded_responder(system: str, work_ms: int = 0, is_far: bool = False) -> Any:
+    def echo(body: bytes) -> bytes:
+        if work_ms:
+            time.sleep(work_ms / 1000)
+        return body
+
+    peer = embedded_peer(system, True, is_far)
+    peer.serve(echo)
+    return peer
 
 
 async def exec_responder(system: str, **_: Any) -> Any:

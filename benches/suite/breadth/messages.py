@@ -2,8 +2,10 @@
 
 import asyncio
 import itertools
+import time
 from typing import Any
 
+from .embedded import embedded_peer
 from .libraries import application
 from .payloads import MIB, Step, check, key, noise, order_type, reading, service
 
@@ -71,6 +73,19 @@ async def calls(system: str, size: int, at_once: int = 1) -> Step:
         return sum(await asyncio.gather(*(caller() for _ in range(at_once))))
 
     return caller if at_once == 1 else callers
+
+
+def embedded_calls(system: str, is_far: bool = False, **_: Any) -> Step:
+    peer, payload = embedded_peer(system, False, is_far), noise(100)
+
+    def step() -> int:
+        check(peer.call(payload) == payload, "echo")
+        return 1
+
+    # The first call opens the link, and the peers then finish their introductions.
+    step()
+    time.sleep(1)
+    return step
 
 
 async def typed_calls(system: str, lines: int) -> Step:

@@ -1,7 +1,8 @@
 """One program of a row: FUNCTION SYSTEM ARGUMENTS. The function is a helper or a case.
 
 A case sets things up, and returns a step, which is repeated for the time of a turn. It may also return `(refill, step)`:
-a turn is then one step, after a refill that is not timed.
+a turn is then one step, after a refill that is not timed. With the argument `pause_ms`, a blocking step follows a pause,
+which is not timed either.
 """
 
 import asyncio
@@ -19,6 +20,8 @@ from . import commands, helpers, messages, store
 def program(function: str, system: str, arguments: str) -> None:
     """Runs a helper or a case. It answers each line of its input with a line of JSON, as those for Node.js do."""
     loop = asyncio.new_event_loop()
+    keywords = json.loads(arguments)
+    pause = keywords.pop("pause_ms", 0) / 1000
 
     def fail(_: Any, error: BaseException, __: Any) -> NoReturn:
         """Ends at once, so that the error is the end of the log."""
@@ -29,10 +32,14 @@ def program(function: str, system: str, arguments: str) -> None:
         return loop.run_until_complete(value) if inspect.iscoroutine(value) else value
 
     def repeat(step: Any, seconds: float) -> tuple[int, float]:
-        items, start = 0, time.perf_counter()
+        items, start, paused = 0, time.perf_counter(), 0.0
         while not items or time.perf_counter() - start < seconds:
+            if pause:
+                before = time.perf_counter()
+                time.sleep(pause)
+                paused += time.perf_counter() - before
             items += step()
-        return items, time.perf_counter() - start
+        return items, time.perf_counter() - start - paused
 
     async def repeat_async(step: Any, seconds: float) -> tuple[int, float]:
         items, start = 0, time.perf_counter()
@@ -42,7 +49,7 @@ def program(function: str, system: str, arguments: str) -> None:
 
     sys.excepthook = fail
     functions = vars(helpers) | vars(messages) | vars(store) | vars(commands)
-    made = result(functions[function](system, **json.loads(arguments)))
+    made = result(functions[function](system, **keywords))
     print("null", flush=True)
     if hasattr(helpers, function):
         loop.run_forever()

@@ -23,6 +23,10 @@ class Row:
     def interface(self) -> str:
         return self.key.partition("-")[0]
 
+    @property
+    def is_embedded(self) -> bool:
+        return self.interface == "embedded"
+
 
 def versus(
     name: str, feature: str, input: str, case: str, peer: str, helper: str | None = None, **arguments: Any
@@ -34,7 +38,20 @@ def growth(name: str, feature: str, case: str, small: int, large: int, helper: s
     return Row(name, feature, f"{large:,}", case, f"itself, {small:,}", {"count": large}, helper, {"count": small})
 
 
-INTERFACES = {"py": "asyncio", "blocking": "blocking", "rs": "Rust", "ts": "Node.js", "cli": "command", "http": "HTTP"}
+def after_pause(name: str, input: str, **arguments: Any) -> Row:
+    """A link that has been silent may take more round trips, which a tight loop never shows."""
+    return versus(name, "call after 10 ms", input, "embedded_calls", "zenoh", "embedded_responder", pause_ms=10, **arguments)
+
+
+INTERFACES = {
+    "py": "asyncio",
+    "blocking": "blocking",
+    "embedded": "embedded",
+    "rs": "Rust",
+    "ts": "Node.js",
+    "cli": "command",
+    "http": "HTTP",
+}
 
 # fmt: off
 ROWS = [
@@ -82,7 +99,13 @@ ROWS = [
     versus("blocking-call-stream", "streamed result", "100 B", "blocking_streamed", "grpc", "blocking_responder",
            size=100, count=1000),
 
-    # benches/messages/compare, calls and streams have the rows of Rust against peers.
+    # benches/sdks/embedded has the rows without a pause.
+    after_pause("embedded-pause", ""),
+    after_pause("embedded-pause-work", "10 ms of work", work_ms=10),
+    after_pause("embedded-pause-far", "network link", is_far=True),
+    after_pause("embedded-pause-far-work", "network link, 10 ms of work", is_far=True, work_ms=10),
+
+    # The benchmarks `compare`, `calls` and `streams` have the rows of Rust against peers.
     growth("rs-lookup", "lookup among services", "lookup", 10, 2000, "crowd"),
     growth("rs-presence-load", "presence, load an entry", "presence_load", 100, 10_000, "crowd"),
     growth("rs-presence-update", "presence, update", "presence_update", 100, 10_000, "crowd"),

@@ -78,7 +78,8 @@ class Side:
         self.environment |= {"PYTHONPATH": str(ROOT / "benches"), "PYTHONDONTWRITEBYTECODE": "1"}
 
         enter_new_network()
-        self.start_server()
+        if system != "grpc" and not row.is_embedded:
+            self.start_server()
         python: list[object] = [tools.python, "-m", "suite.breadth.program"]
         others: dict[str, list[object]] = {"ts": ["node", tools.script], "rs": [tools.driver]}
         language, rest = others.get(row.interface, python), [system, json.dumps(arguments)]
@@ -105,8 +106,6 @@ class Side:
 
     def start_server(self) -> None:
         config = self.folder / "server.conf"
-        if self.system == "grpc":
-            return
         if self.system == "sinew":
             words, port = ["sinew", "up", "--data-dir", "data"], 4700
         elif self.system == "mosquitto":
