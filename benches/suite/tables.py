@@ -10,7 +10,8 @@ from .build import ROOT
 from .peers import NATS
 from .process import say
 
-DOCUMENTS = [ROOT / "benches/RESULTS.md", ROOT / "docs/reference/benchmarks.md"]
+RESULTS = ROOT / "benches/RESULTS.md"
+DOCUMENTS = [RESULTS, ROOT / "docs/reference/benchmarks.md", ROOT / "README.md"]
 
 
 def table(head, rows):
