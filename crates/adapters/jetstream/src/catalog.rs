@@ -1,12 +1,12 @@
 //! An index of the node's catalog, by topic and by the names that NATS clients use.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::RwLock;
-use sinew_replica::serve::{self, Streams};
+use sinew_replica::serve::{self, CatalogUpdate, Streams};
 use sinew_topic::{Pattern, PatternTrie};
 use sinew_wire::stream::{CatalogRow, CatalogStream, DEAD_LETTERS, Replies};
 use tokio::sync::watch;
@@ -28,49 +28,81 @@ pub(crate) struct Entry {
     pub(crate) replies: Replies,
 }
 
-#[derive(Default)]
+impl Entry {
+    fn patterns(&self) -> impl Iterator<Item = Pattern> {
+        let topics = self.row.topics.iter().filter(|_| self.row.name != DEAD_LETTERS);
+        topics.filter_map(|topic| Pattern::parse(topic).ok())
+    }
+}
+
+/// A stream that may have been created, changed or removed.
+#[derive(Debug)]
+pub(crate) struct Change<'a> {
+    pub(crate) name: &'a str,
+    pub(crate) former: Option<&'a Entry>,
+    pub(crate) new: Option<&'a Entry>,
+    /// All its rows in the catalog.
+    pub(crate) rows: &'a [CatalogRow],
+}
+
+/// It numbers the streams itself, because a catalog without a leader may have equal ids from different logs.
+#[derive(Clone, Default)]
 pub(crate) struct Snapshot {
-    pub(crate) streams: Vec<Arc<Entry>>,
-    topics: PatternTrie<usize>,
-    aliases: HashMap<String, usize>,
+    streams: HashMap<u64, Arc<Entry>>,
+    names: HashMap<String, u64>,
+    topics: PatternTrie<u64>,
+    /// If several streams have one alias, the newest counts.
+    aliases: HashMap<String, Vec<u64>>,
+    last_number: u64,
 }
 
 impl std::fmt::Debug for Snapshot {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_list().entries(&self.streams).finish()
+        f.debug_list().entries(self.streams.values()).finish()
     }
 }
 
 impl Snapshot {
-    fn new(rows: &[CatalogRow]) -> Self {
-        let mut snapshot = Self::default();
-        for (position, row) in rows.iter().enumerate() {
-            let CatalogRow::Stream(row) = row else { continue };
-            let replies = row.replies(match rows.get(position + 1) {
-                Some(CatalogRow::Replies { replies, .. }) => Some(*replies),
-                _ => None,
-            });
-            let (at, alias) = (
-                snapshot.streams.len(),
-                row.alias.clone().unwrap_or_else(|| names::default_alias(&row.name, row.kind)),
-            );
-            let patterns =
-                row.topics.iter().filter(|_| row.name != DEAD_LETTERS).filter_map(|topic| Pattern::parse(topic).ok());
-            patterns.for_each(|pattern| _ = snapshot.topics.insert(&pattern, at));
-            snapshot.aliases.insert(alias.clone(), at);
-            let ack_prefix = format!(r#"{{"stream":{},"seq":"#, serde_json::json!(alias));
-            snapshot.streams.push(Arc::new(Entry { alias, ack_prefix, row: row.clone(), replies }));
+    /// Takes the rows of a stream that it does not have.
+    fn insert(&mut self, rows: &[CatalogRow]) {
+        let Some(CatalogRow::Stream(row)) = rows.first() else { return };
+        let replies = row.replies(match rows.get(1) {
+            Some(CatalogRow::Replies { replies, .. }) => Some(*replies),
+            _ => None,
+        });
+        let alias = row.alias.clone().unwrap_or_else(|| names::default_alias(&row.name, row.kind));
+        let ack_prefix = format!(r#"{{"stream":{},"seq":"#, serde_json::json!(alias));
+        let entry = Entry { alias, ack_prefix, row: row.clone(), replies };
+
+        self.last_number += 1;
+        let number = self.last_number;
+        entry.patterns().for_each(|pattern| _ = self.topics.insert(&pattern, number));
+        self.aliases.entry(entry.alias.clone()).or_default().push(number);
+        self.names.insert(row.name.clone(), number);
+        self.streams.insert(number, Arc::new(entry));
+    }
+
+    fn remove(&mut self, name: &str) -> Option<Arc<Entry>> {
+        let number = self.names.remove(name)?;
+        let entry = self.streams.remove(&number)?;
+        entry.patterns().for_each(|pattern| _ = self.topics.remove(&pattern, &number));
+
+        let mut others = self.aliases.remove(&entry.alias).unwrap_or_default();
+        others.retain(|other| *other != number);
+        if !others.is_empty() {
+            self.aliases.insert(entry.alias.clone(), others);
         }
-        snapshot
+        Some(entry)
     }
 
     pub(crate) fn named(&self, alias: &str) -> Option<&Arc<Entry>> {
-        self.streams.get(*self.aliases.get(alias)?)
+        let streams = self.aliases.get(alias)?.iter().filter_map(|number| self.streams.get(number));
+        streams.max_by_key(|stream| stream.row.id)
     }
 
     pub(crate) fn storing(&self, topic: &str) -> Option<&Arc<Entry>> {
         let mut found = None;
-        self.topics.for_each_match(topic, |at| found = self.streams.get(at));
+        self.topics.for_each_match(topic, |number| found = self.streams.get(&number));
         found
     }
 }
@@ -125,8 +157,8 @@ impl Catalog {
         let _never_closed = self.indexed.subscribe().wait_for(|indexed| *indexed >= version).await.is_ok();
     }
 
-    /// Keeps the index current, and calls `changed` with the former and the new one and its rows. Never returns.
-    pub(crate) async fn follow(&self, streams: &Streams, changed: impl Fn(&Snapshot, &Snapshot, Vec<CatalogRow>)) {
+    /// Keeps the index current, and calls `changed` with the new one for each stream that differs. Never returns.
+    pub(crate) async fn follow(&self, streams: &Streams, changed: impl Fn(&Snapshot, Change<'_>)) {
         let attending = async {
             let reloads = streams.on_catalog_change(|| self.sync()).await;
             tokio::join!(reloads, self.load());
@@ -141,17 +173,43 @@ impl Catalog {
         self.loaded.cancel();
     }
 
-    async fn index(&self, changed: impl Fn(&Snapshot, &Snapshot, Vec<CatalogRow>)) {
+    async fn index(&self, changed: impl Fn(&Snapshot, Change<'_>)) {
         loop {
             let known = *self.indexed.borrow();
-            let (version, rows) = self.source.rows_after(known).await;
+            let update = self.source.rows_after(known).await;
+            let formers = self.take_in(&update);
 
-            let new = Arc::new(Snapshot::new(&rows));
-            let old = std::mem::replace(&mut *self.current.write(), Arc::clone(&new));
-            self.generation.store(if new.streams.is_empty() { 0 } else { version }, Ordering::Release);
-
-            changed(&old, &new, rows.to_vec());
-            self.indexed.send_replace(version);
+            let current = self.current();
+            self.generation.store(if current.streams.is_empty() { 0 } else { update.version }, Ordering::Release);
+            for (name, former) in &formers {
+                let new = current.names.get(name).map(|number| &*current.streams[number]);
+                let rows = update.rows.get(name).map(Vec::as_slice).unwrap_or_default();
+                changed(&current, Change { name, former: former.as_deref(), new, rows });
+            }
+            self.indexed.send_replace(update.version);
         }
+    }
+
+    /// Returns the names of the streams that may differ now, each with its former entry.
+    fn take_in(&self, CatalogUpdate { rows, changed, .. }: &CatalogUpdate) -> BTreeMap<String, Option<Arc<Entry>>> {
+        let Some(changed) = changed else {
+            // Publishers would wait too long if this were done under the lock.
+            let mut new = Snapshot::default();
+            rows.values().for_each(|rows| new.insert(rows));
+            let old = std::mem::replace(&mut *self.current.write(), Arc::new(new));
+
+            let mut formers: BTreeMap<_, _> = rows.keys().map(|name| (name.clone(), None)).collect();
+            formers.extend(old.streams.values().map(|entry| (entry.row.name.clone(), Some(Arc::clone(entry)))));
+            return formers;
+        };
+
+        let mut current = self.current.write();
+        let snapshot = Arc::make_mut(&mut *current);
+        let mut formers = BTreeMap::new();
+        for name in changed {
+            formers.entry(name.clone()).or_insert_with(|| snapshot.remove(name));
+        }
+        formers.keys().filter_map(|name| rows.get(name)).for_each(|rows| snapshot.insert(rows));
+        formers
     }
 }

@@ -12,7 +12,7 @@ use sinew_wire::PeerId;
 use tokio_util::sync::CancellationToken;
 
 use crate::api::Jsz;
-use crate::catalog::{Catalog, Snapshot};
+use crate::catalog::{Catalog, Change, Snapshot};
 use crate::connection::Connection;
 use crate::deliver::{Bindings, Consumers};
 use crate::format::error::ApiError;
@@ -65,11 +65,13 @@ impl JetStream {
 
             let (shared, streams, catalog) =
                 (Arc::clone(&self.shared), self.streams.clone(), Arc::clone(&self.catalog));
-            let changed = move |old: &Snapshot, new: &Snapshot, rows| {
-                let gone =
-                    old.streams.iter().filter(|old| new.named(&old.alias).is_none_or(|new| new.row.id != old.row.id));
-                gone.for_each(|stream| shared.consumers.remove_readers(stream.row.id));
-                shared.bindings.set_stored(new, rows);
+            let changed = move |current: &Snapshot, change: Change<'_>| {
+                if let Some(old) = change.former
+                    && current.named(&old.alias).is_none_or(|new| new.row.id != old.row.id)
+                {
+                    shared.consumers.remove_readers(old.row.id);
+                }
+                shared.bindings.set_stored(&change);
             };
             tokio::spawn(
                 self.stopped.clone().run_until_cancelled_owned(async move { catalog.follow(&streams, changed).await }),

@@ -190,7 +190,22 @@ impl PubSub {
 
     /// Replaces the topics that streams store. Applies to all later messages.
     pub fn set_stored_topics(&self, topics: StoredTopics) {
-        let topics = Arc::new(topics);
+        self.use_stored_topics(Arc::new(topics));
+    }
+
+    /// Removes some stored topics and adds others, in a time that does not depend on the rest. Applies to all later
+    /// messages. Only the task that [sets them](Self::set_stored_topics) may call it.
+    pub fn change_stored_topics(
+        &self,
+        removed: impl IntoIterator<Item = (Pattern, Acknowledge)>,
+        added: impl IntoIterator<Item = (Pattern, Acknowledge)>,
+    ) {
+        let topics = self.0.intake.topics();
+        topics.change(removed, added);
+        self.use_stored_topics(topics);
+    }
+
+    fn use_stored_topics(&self, topics: Arc<StoredTopics>) {
         self.0.shards.iter().for_each(|shard| shard.set_stored(Arc::clone(&topics)));
         self.0.intake.set_topics(topics);
         self.0.followers.touch_all();

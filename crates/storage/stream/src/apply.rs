@@ -24,10 +24,10 @@ pub struct Effects {
     pub outcomes: Vec<(u64, Outcome)>,
     /// The ids of the streams whose messages, consumers or settings may have changed.
     pub changed: Vec<u64>,
-    /// The stream's id and the name of each consumer that may have changed, unless its stream is gone.
+    /// The stream's id and the name of each consumer that may have changed, or has gone with its stream.
     pub consumers: Vec<(u64, Arc<str>)>,
-    /// Whether [`State::patterns`] or [`State::catalog`] may have changed.
-    pub topics_changed: bool,
+    /// The names of the streams whose part of [`State::patterns`] or [`State::catalog`] may have changed or gone.
+    pub redefined: Vec<String>,
     /// The number of messages stored.
     pub stored: u64,
     /// The messages that consumers with rules have given up.
@@ -107,9 +107,13 @@ impl State {
             self.ids.plan_batch(self.common.now);
         }
 
-        let mut consumers = Vec::new();
+        let topics_changed = std::mem::take(&mut self.topics_changed);
+        let mut redefined = std::mem::take(&mut self.detached);
+        let mut consumers = std::mem::take(&mut self.disturbed);
         for &id in &self.changed {
             let Some(stream) = self.streams.get_mut(&id) else { continue };
+            debug_assert!(self.lookup.is_current(stream), "{} has changed without `reindex`", stream.config.name);
+            redefined.extend(topics_changed.then(|| stream.config.name.clone()));
             consumers.extend(stream.consumers.take_changed().into_iter().map(|name| (id, name)));
         }
 
@@ -117,7 +121,7 @@ impl State {
             outcomes: Vec::new(),
             consumers,
             changed: std::mem::take(&mut self.changed).into_iter().collect(),
-            topics_changed: std::mem::take(&mut self.topics_changed),
+            redefined: redefined.into_iter().collect(),
             stored: std::mem::take(&mut self.common.stored).0,
             exhausted: std::mem::take(&mut self.exhausted),
         }

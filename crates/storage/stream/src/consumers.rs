@@ -112,7 +112,7 @@ impl Consumers {
         let is_another = |id: Id| &*self.slot(id).name != name;
         let wants = |id: Id| self.slot(id).consumer.filter.iter().any(|other| overlaps(other, pattern));
         self.unfiltered.iter().any(|id| is_another(*id))
-            || self.sorted_filters.any_near(pattern, &|id| is_another(id) && wants(id))
+            || self.sorted_filters.any_near(pattern, &|id| is_another(id as Id) && wants(id as Id))
     }
 
     pub(crate) fn count_of(&self, login: &str) -> u64 {
@@ -178,7 +178,7 @@ impl Consumers {
         }
         for pattern in &consumer.filter {
             self.filters.get_or_insert_default().insert(pattern, id);
-            self.sorted_filters.insert(pattern, id);
+            self.sorted_filters.insert(pattern, id as u64);
         }
         if let Some(login) = &consumer.login {
             *self.logins.entry(login.clone()).or_default() += 1;
@@ -199,7 +199,7 @@ impl Consumers {
         self.unfiltered.remove(&id);
         for pattern in &slot.consumer.filter {
             self.filters.get_or_insert_default().remove(pattern, &id);
-            self.sorted_filters.remove(pattern, id);
+            self.sorted_filters.remove(pattern, id as u64);
         }
         if let Some(login) = &slot.consumer.login
             && let Some((login, count @ 2..)) = self.logins.remove_entry(login)

@@ -103,6 +103,8 @@ impl State {
             stream.epochs.history.offered = Some((start, stream.last_seq));
         }
         stream.copy = direction.map(|direction| CopyState { direction, position, missed: 0 });
+        let id = stream.id;
+        self.disturb_consumers(id);
         self.topics_changed = true;
         Ok(())
     }
@@ -213,11 +215,13 @@ impl State {
         self.remove(name)?;
         self.create(config)?;
 
-        let (new, common) = self.edit(self.named(name)?.id);
+        let id = self.named(name)?.id;
+        let (new, common) = self.edit(id);
         new.undo_skip(common);
         new.login = login;
         new.copy = copy;
         new.ruled = ruled.map(Box::new);
+        self.reindex(id);
         Ok(())
     }
 

@@ -50,12 +50,14 @@ impl State {
         definition.config.topics = self.held_topics(&fed, definition.config.kind, old)?;
         self.define(definition, Some(&fed.subjects))?;
 
-        let (stream, common) = self.edit(self.named(&name)?.id);
+        let id = self.named(&name)?.id;
+        let (stream, common) = self.edit(id);
         if fed.feed.is_mirror {
             stream.undo_skip(common);
         }
         fed.resume(stream.fed.take().map(|earlier| earlier.bookmarks).unwrap_or_default());
         stream.fed = Some(Box::new(fed));
+        self.reindex(id);
         Ok(())
     }
 
@@ -97,7 +99,7 @@ impl State {
 
     /// Fails if a stream copies this one, whose workers could then remove messages before they are copied.
     pub(crate) fn check_not_origin(&self, alias: &str) -> Result<(), Rejection> {
-        match self.streams.values().find(|stream| stream.sources().iter().any(|source| source.origin == alias)) {
+        match self.lookup.first_copy_of(alias).map(|id| &self.streams[&id]) {
             Some(copy) => refuse(format!(
                 "{alias} is the origin of {}, so it cannot have interest or workqueue retention",
                 copy.config.name

@@ -37,19 +37,15 @@ impl State {
         if rules.retention != Retention::Limits {
             self.check_not_origin(&rules.alias)?;
         }
-        let is_taken = self.streams.values().any(|other| {
-            if other.config.name == name {
-                !exists
-            } else {
-                other.rules().is_some_and(|other| other.alias == rules.alias)
-            }
-        });
+        let own = self.names.get(&name).copied();
+        let is_taken = (own.is_some() && !exists) || self.lookup.with_alias(&rules.alias).any(|id| Some(id) != own);
         match (is_taken, exists) {
             (true, _) => return Err(Rejection::Conflict(format!("{} already exists", rules.alias))),
             (_, true) => self.update_on(config, subjects)?,
             (_, false) => self.create_on(config, subjects)?,
         }
-        let (stream, common) = self.edit(self.named(&name)?.id);
+        let id = self.named(&name)?.id;
+        let (stream, common) = self.edit(id);
         if rules.importing || next_seq > 0 {
             stream.undo_skip(common);
         }
@@ -60,6 +56,7 @@ impl State {
         if was != Retention::Interest {
             stream.drop_passed(common);
         }
+        self.reindex(id);
         Ok(())
     }
 

@@ -71,20 +71,22 @@ impl State {
 
     /// All rows of the catalog.
     pub fn catalog_rows(&self) -> impl Iterator<Item = CatalogRow> {
-        self.streams.values().flat_map(|stream| {
-            let pushes = stream.consumers.unusual().filter_map(|consumer| {
-                let (to, id) = (consumer.tally.as_ref()?.rules.push.clone()?, consumer.open.owner);
-                Some(CatalogRow::Push {
-                    stream: stream.config.name.clone(),
-                    consumer: consumer.config.name.clone(),
-                    id,
-                    to,
-                })
-            });
-            let replies = stream.replies.map(|replies| CatalogRow::Replies { stream_id: stream.id, replies });
-            std::iter::once(CatalogRow::Stream(stream.catalog_row())).chain(replies).chain(pushes)
-        })
+        self.streams.values().flat_map(catalog_rows)
     }
+
+    /// The rows of one stream, with its own first. None if there is no such stream.
+    pub fn catalog_rows_of(&self, name: &str) -> Vec<CatalogRow> {
+        self.named(name).into_iter().flat_map(catalog_rows).collect()
+    }
+}
+
+fn catalog_rows(stream: &Stream) -> impl Iterator<Item = CatalogRow> {
+    let pushes = stream.consumers.unusual().filter_map(|consumer| {
+        let (to, id) = (consumer.tally.as_ref()?.rules.push.clone()?, consumer.open.owner);
+        Some(CatalogRow::Push { stream: stream.config.name.clone(), consumer: consumer.config.name.clone(), id, to })
+    });
+    let replies = stream.replies.map(|replies| CatalogRow::Replies { stream_id: stream.id, replies });
+    std::iter::once(CatalogRow::Stream(stream.catalog_row())).chain(replies).chain(pushes)
 }
 
 fn page_of_rows(rows: impl Iterator<Item = CatalogRow>) -> CatalogPage {

@@ -49,6 +49,7 @@ mod leaf_time;
 mod lease_notes;
 mod leases;
 mod lines;
+mod lookup;
 mod manage;
 mod marker;
 mod marks;

@@ -199,10 +199,12 @@ impl State {
         check_settings(&config, self.has_rules())
             .map_err(|problem| Rejection::Invalid(format!("{}: {problem}", config.name)))?;
         let patterns = if matches!(subjects, Some([])) { Vec::new() } else { parse_patterns(&config.topics)? };
+        let own = self.names.get(&config.name).copied();
         for (at, pattern) in patterns.iter().enumerate() {
-            let others = self.streams.values().filter(|other| other.config.name != config.name);
-            let others = others.map(|other| (&other.config.name, &other.patterns[..]));
-            for (name, taken) in others.chain([(&config.name, &patterns[..at])]) {
+            // Every replica must name the same stream.
+            let other = self.lookup.first_overlapping(pattern, own).map(|id| &self.streams[&id]);
+            let other = other.map(|other| (&other.config.name, &other.patterns[..]));
+            for (name, taken) in other.into_iter().chain([(&config.name, &patterns[..at])]) {
                 if let Some(taken) = taken.iter().find(|taken| overlaps(taken, pattern)) {
                     return Err(Rejection::overlap(pattern.as_str(), taken.as_str(), name));
                 }

@@ -4,27 +4,27 @@ use std::collections::BTreeSet;
 
 use sinew_topic::Pattern;
 
-/// Patterns with the ids of their consumers. Each token ends with a dot, so that the sorted texts form a tree.
+/// Patterns with the ids of their consumers or streams. Each token ends with a dot, so that the sorted texts form a tree.
 #[derive(Debug, Default)]
-pub(crate) struct SortedFilters(BTreeSet<(String, usize)>);
+pub(crate) struct SortedFilters(BTreeSet<(String, u64)>);
 
 impl SortedFilters {
-    pub(crate) fn insert(&mut self, pattern: &Pattern, id: usize) {
+    pub(crate) fn insert(&mut self, pattern: &Pattern, id: u64) {
         self.0.insert(([pattern.as_str(), "."].concat(), id));
     }
 
-    pub(crate) fn remove(&mut self, pattern: &Pattern, id: usize) {
+    pub(crate) fn remove(&mut self, pattern: &Pattern, id: u64) {
         self.0.remove(&([pattern.as_str(), "."].concat(), id));
     }
 
     /// Whether `accepts` holds for one of the candidates, among which are all that overlap `pattern`.
-    pub(crate) fn any_near(&self, pattern: &Pattern, accepts: &dyn Fn(usize) -> bool) -> bool {
+    pub(crate) fn any_near(&self, pattern: &Pattern, accepts: &dyn Fn(u64) -> bool) -> bool {
         let tokens: Vec<_> = pattern.tokens().collect();
         self.search("", &tokens, accepts)
     }
 
     /// Looks at the texts that begin with `start`, for those that go on as `tokens` do.
-    fn search(&self, start: &str, tokens: &[&str], accepts: &dyn Fn(usize) -> bool) -> bool {
+    fn search(&self, start: &str, tokens: &[&str], accepts: &dyn Fn(u64) -> bool) -> bool {
         let mut below = self.0.range((start.to_owned(), 0)..).take_while(|(text, _)| text.starts_with(start));
         let descend = |token: &str, rest: &[&str]| self.search(&format!("{start}{token}."), rest, accepts);
 
@@ -39,13 +39,13 @@ impl SortedFilters {
     }
 
     fn tokens_after<'a>(&'a self, start: &'a str) -> impl Iterator<Item = &'a str> {
-        let first_from = move |from: (String, usize)| -> Option<&'a str> {
+        let first_from = move |from: (String, u64)| -> Option<&'a str> {
             let (text, _) = self.0.range(from..).next()?;
             text.strip_prefix(start)?.split('.').next()
         };
 
         // The slash is the character after the dot.
-        let first = first_from((start.to_owned(), usize::MAX));
+        let first = first_from((start.to_owned(), u64::MAX));
         std::iter::successors(first, move |token| first_from((format!("{start}{token}/"), 0)))
     }
 }

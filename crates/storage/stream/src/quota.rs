@@ -7,6 +7,7 @@ use sinew_wire::Quota;
 use sinew_wire::stream::{ConsumerRef, Operation, Rejection, StreamConfig};
 
 use crate::item::Account;
+use crate::lookup::reserved;
 use crate::state::State;
 
 /// What becomes a login's if its operation succeeds.
@@ -57,6 +58,7 @@ impl State {
             Gain::Stream(name) => {
                 if let Some(stream) = self.names.get(&name).and_then(|id| self.streams.get_mut(id)) {
                     stream.login = Some(login);
+                    self.lookup.insert(stream);
                 }
             }
             Gain::Consumer { stream_id, name } => {
@@ -77,12 +79,10 @@ impl State {
             return Ok(None);
         }
 
-        let others = || {
-            let own = self.streams.values().filter(|stream| stream.login.as_ref() == Some(&account.login));
-            own.map(|stream| &stream.config).filter(|other| other.name != config.name)
-        };
-        Quota::Streams.admit(account.streams, || others().count() as u64 + 1)?;
-        Quota::Stored.admit(account.stored, || others().map(reserved).fold(reserved(config), u64::saturating_add))?;
+        let others = self.lookup.holding(&account.login, self.names.get(&config.name).copied());
+        let stored = u64::try_from(others.reserved + u128::from(reserved(config))).unwrap_or(u64::MAX);
+        Quota::Streams.admit(account.streams, || others.streams + 1)?;
+        Quota::Stored.admit(account.stored, || stored)?;
         Ok(Some(Gain::Stream(config.name.clone())))
     }
 
@@ -95,8 +95,4 @@ impl State {
         Quota::Consumers.admit(account.consumers, || own.sum::<u64>() + 1)?;
         Ok(Some(Gain::Consumer { stream_id: named.stream_id, name: named.name.clone() }))
     }
-}
-
-fn reserved(config: &StreamConfig) -> u64 {
-    config.keep_bytes.unwrap_or(u64::MAX)
 }

@@ -51,6 +51,7 @@ impl Refill {
         let clock_ms = clock_ms.max(saved_time);
 
         state.streams.values_mut().for_each(|stream| stream.start_anew(clock_ms, &state.common));
+        state.reindex_all();
         state.ids = Ids::default();
         state.common.runs = 0;
         state.common.keys = 0;

@@ -201,12 +201,16 @@ impl State {
 
     fn add_schedule(&mut self, stream_id: u64, row: &Row, number: u64, kept: Option<Slot>) {
         // That makes the leader start a task for the stream.
-        self.topics_changed |= self.timetable(stream_id).is_none();
+        let is_first = self.timetable(stream_id).is_none();
+        self.topics_changed |= is_first;
 
         let (stream, common) = self.edit(stream_id);
         let first = Slot::new(number, row.schedule.first_ms, &row.schedule.timing, common.date());
         let timetable = stream.timetable.get_or_insert_with(|| Box::new(Timetable::new(stream.index.owner)));
         timetable.insert(row, kept.unwrap_or(first).renumbered(number), &mut *common.tables);
+        if is_first {
+            self.reindex(stream_id);
+        }
     }
 
     fn check_schedule(&self, stream: &Stream, schedule: &Schedule) -> Result<(), Rejection> {

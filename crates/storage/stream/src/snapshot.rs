@@ -176,6 +176,7 @@ impl State {
             stream.last_gap = stream.last_seq;
             stream.estimate_dropped(&state.common);
         }
+        state.reindex_all();
         state.finish_batch();
         Ok(state)
     }

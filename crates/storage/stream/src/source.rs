@@ -16,9 +16,9 @@ use crate::state::State;
 use crate::stream::Stream;
 
 impl State {
-    /// The ids of the streams that have sources.
+    /// The sorted ids of the streams that have sources.
     pub fn fed_streams(&self) -> Vec<u64> {
-        self.streams.values().filter(|stream| !stream.sources().is_empty()).map(|stream| stream.id).collect()
+        self.lookup.fed()
     }
 
     /// For each source of a stream, the id of its origin if that can be copied.

@@ -1,6 +1,7 @@
 //! The parts of the state. The operations on them are in files of their own.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use sinew_topic::{Pattern, PatternTrie};
 use sinew_wire::stream::{DEAD_LETTERS, Lineage, Rejection, Response, Sequence, Series, StreamKind, StreamLimit};
@@ -13,6 +14,7 @@ use crate::common::{
 use crate::ids::Ids;
 use crate::incarnation::{Removed, incarnation};
 use crate::item::ClientId;
+use crate::lookup::Lookup;
 use crate::stream::Stream;
 use crate::tables::{MemoryTables, Tables};
 use crate::tally::Exhausted;
@@ -30,6 +32,7 @@ pub struct State {
     pub(crate) streams: BTreeMap<u64, Stream>,
     pub(crate) names: BTreeMap<String, u64>,
     pub(crate) routes: PatternTrie<u64>,
+    pub(crate) lookup: Lookup,
     pub(crate) last_id: u64,
     /// The owner of the newest consumer's keys in the tables.
     pub(crate) last_consumer: u64,
@@ -44,6 +47,10 @@ pub struct State {
     pub(crate) changed: BTreeSet<u64>,
     /// Whether the current batch has changed `routes`, or a consumer that pushes.
     pub(crate) topics_changed: bool,
+    /// The names of the streams that the current batch has removed or replaced.
+    pub(crate) detached: BTreeSet<String>,
+    /// The consumers whose streams the current batch has removed, or given other settings.
+    pub(crate) disturbed: Vec<(u64, Arc<str>)>,
     /// The messages that consumers with rules have given up in the current batch.
     pub(crate) exhausted: Vec<Exhausted>,
 }
@@ -63,6 +70,7 @@ impl State {
             streams,
             names,
             routes,
+            lookup: Lookup::default(),
             last_id: 0,
             last_consumer: 0,
             removed: Removed::default(),
@@ -73,6 +81,8 @@ impl State {
             timers,
             changed,
             topics_changed: false,
+            detached: BTreeSet::new(),
+            disturbed: Vec::new(),
             exhausted: Vec::new(),
         }
     }
@@ -154,12 +164,15 @@ impl State {
         if self.trash.is_empty() { timers.into_iter().flatten().min() } else { Some(0) }
     }
 
-    /// The names and patterns of the streams that clients can publish to, and whether each has opted out of acknowledging.
-    pub fn published_streams(&self) -> impl Iterator<Item = (&str, &[String], bool)> {
-        let streams =
-            self.streams.values().filter(|stream| stream.config.name != DEAD_LETTERS && !stream.patterns.is_empty());
-        streams
-            .map(|stream| (&*stream.config.name, stream.subjects(), stream.rules().is_some_and(|rules| rules.no_ack)))
+    /// The names of all streams.
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.names.keys().map(String::as_str)
+    }
+
+    /// The patterns that clients can publish to a stream, if any, and whether it has opted out of acknowledging.
+    pub fn published_to(&self, name: &str) -> Option<(&[String], bool)> {
+        let stream = self.named(name).ok().filter(|stream| name != DEAD_LETTERS && !stream.patterns.is_empty())?;
+        Some((stream.subjects(), stream.rules().is_some_and(|rules| rules.no_ack)))
     }
 
     /// The topics of all streams.
@@ -287,7 +300,23 @@ impl State {
         (self.streams.get_mut(&id).expect("the caller has looked the stream up"), &mut self.common)
     }
 
+    /// Call it after a change of an attached stream's rules, sources, login or timetable.
+    pub(crate) fn reindex(&mut self, id: u64) {
+        self.lookup.insert(&self.streams[&id]);
+    }
+
+    pub(crate) fn reindex_all(&mut self) {
+        self.streams.values().for_each(|stream| self.lookup.insert(stream));
+    }
+
+    /// Makes the waiting pulls of a stream look at it again.
+    pub(crate) fn disturb_consumers(&mut self, id: u64) {
+        let names = self.streams[&id].consumers.values().map(|consumer| Arc::from(consumer.config.name.as_str()));
+        self.disturbed.extend(names.map(|name| (id, name)));
+    }
+
     pub(crate) fn attach(&mut self, stream: Stream) {
+        self.lookup.insert(&stream);
         stream.patterns.iter().for_each(|pattern| _ = self.routes.insert(pattern, stream.id));
         self.names.insert(stream.config.name.clone(), stream.id);
         self.changed.insert(stream.id);
@@ -296,9 +325,12 @@ impl State {
     }
 
     pub(crate) fn detach(&mut self, id: u64) -> Stream {
+        self.disturb_consumers(id);
+        self.lookup.remove(id);
         let mut stream = self.streams.remove(&id).expect("the caller has looked the stream up");
         stream.patterns.iter().for_each(|pattern| _ = self.routes.remove(pattern, &id));
         self.names.remove(&stream.config.name);
+        self.detached.insert(stream.config.name.clone());
         if let Some(due) = stream.due.take() {
             self.timers.remove(&(due, id));
         }

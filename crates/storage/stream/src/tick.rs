@@ -35,8 +35,7 @@ impl Tick {
 impl State {
     /// The sorted ids of the streams that have had a schedule. Those of an import wait for its end.
     pub fn scheduled_streams(&self) -> Vec<u64> {
-        let open = self.streams.values().filter(|stream| !stream.rules().is_some_and(|rules| rules.importing));
-        open.filter(|stream| stream.timetable.is_some()).map(|stream| stream.id).collect()
+        self.lookup.scheduled()
     }
 
     /// The date at a time of the log, or at its last batch if that is later.

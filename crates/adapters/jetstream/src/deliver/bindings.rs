@@ -13,7 +13,7 @@ use tokio_util::sync::DropGuard;
 use super::consumers::Consumers;
 use super::lead::Candidates;
 use super::push::Route;
-use crate::catalog::Snapshot;
+use crate::catalog::Change;
 use crate::format::subject::ConsumerName;
 use crate::port::{Address, Port};
 
@@ -53,8 +53,8 @@ struct Served {
 #[derive(Debug, Default)]
 struct Table {
     slots: HashMap<String, Slot>,
-    /// The targets in the log.
-    stored: HashSet<Target>,
+    /// The targets in the log, by the name of their stream.
+    stored: HashMap<String, HashSet<Target>>,
     last_listener: u64,
 }
 
@@ -86,18 +86,20 @@ impl Bindings {
         Binding { bindings: self.clone(), topic: topic.into(), listener }
     }
 
-    /// Replaces the consumers of the log.
-    pub(crate) fn set_stored(&self, catalog: &Snapshot, rows: Vec<CatalogRow>) {
-        let aliases: HashMap<_, _> = catalog.streams.iter().map(|stream| (&stream.row.name, &stream.alias)).collect();
-        let targets = rows.into_iter().filter_map(|row| {
-            let CatalogRow::Push { stream, consumer, id, to: Push { topic, group } } = row else { return None };
-            Some(Target { topic, group, name: ConsumerName::new(aliases.get(&stream)?, &consumer), id })
+    /// Replaces the consumers that a stream has in the log.
+    pub(crate) fn set_stored(&self, stream: &Change<'_>) {
+        let targets = stream.rows.iter().filter_map(|row| {
+            let CatalogRow::Push { consumer, id, to: Push { topic, group }, .. } = row else { return None };
+            let name = ConsumerName::new(&stream.new?.alias, consumer);
+            Some(Target { topic: topic.clone(), group: group.clone(), name, id: *id })
         });
         let (new, table): (HashSet<_>, _) = (targets.collect(), &mut *self.table.lock());
-        let old = std::mem::take(&mut table.stored);
+        let old = table.stored.remove(stream.name).unwrap_or_default();
         old.difference(&new).for_each(|gone| self.change(table, &gone.topic, |slot| drop(slot.targets.remove(gone))));
         new.difference(&old).for_each(|added| self.add(table, added, Some(added.id)));
-        table.stored = new;
+        if !new.is_empty() {
+            table.stored.insert(stream.name.to_owned(), new);
+        }
     }
 
     /// Adds a reader, until `removed` ends.

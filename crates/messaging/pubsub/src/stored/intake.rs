@@ -203,7 +203,7 @@ impl Intake {
 
     /// Takes all queued messages, in the order of their arrival. They count against the bound until they are dropped.
     pub fn take(&self) -> VecDeque<Unstored> {
-        let topics = Arc::clone(&self.topics.lock());
+        let topics = self.topics();
         if topics.is_in_doubt {
             return VecDeque::new();
         }
@@ -260,6 +260,10 @@ impl Intake {
 
         self.filled.notify_one();
         wake_all(self.blocked.lock().take());
+    }
+
+    pub(crate) fn topics(&self) -> Arc<StoredTopics> {
+        Arc::clone(&self.topics.lock())
     }
 
     /// Whether the publisher is still there, and waits even while the stream is full.

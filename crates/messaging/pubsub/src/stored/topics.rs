@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use parking_lot::RwLock;
 use sinew_topic::{Pattern, PatternTrie, Topic};
 
 use super::capture::{Acknowledge, Mark};
@@ -14,7 +15,7 @@ const STORE_PREFIXES: [&str; 3] = ["$kv.", "$queue.", sinew_topic::OBJECT_PREFIX
 #[derive(Debug, Default)]
 pub struct StoredTopics {
     /// The value says whether publishers wait.
-    patterns: PatternTrie<bool>,
+    patterns: RwLock<PatternTrie<bool>>,
     leader: Leader,
     /// There may be streams that the node does not know.
     pub(super) is_in_doubt: bool,
@@ -37,7 +38,22 @@ impl StoredTopics {
         for (pattern, acknowledge) in patterns {
             trie.insert(&pattern, acknowledge == Acknowledge::WhenStored);
         }
-        Self { patterns: trie, leader, is_in_doubt }
+        Self { patterns: RwLock::new(trie), leader, is_in_doubt }
+    }
+
+    /// Removes some patterns and adds others, in one step.
+    pub(crate) fn change(
+        &self,
+        removed: impl IntoIterator<Item = (Pattern, Acknowledge)>,
+        added: impl IntoIterator<Item = (Pattern, Acknowledge)>,
+    ) {
+        let mut trie = self.patterns.write();
+        for (pattern, acknowledge) in removed {
+            trie.remove(&pattern, &(acknowledge == Acknowledge::WhenStored));
+        }
+        for (pattern, acknowledge) in added {
+            trie.insert(&pattern, acknowledge == Acknowledge::WhenStored);
+        }
     }
 
     /// Whether the topic may have a stream that the node does not know. Replies and the system's messages never wait.
@@ -50,7 +66,7 @@ impl StoredTopics {
     /// Whether the topic's stream makes publishers wait. `None` if it has no stream.
     pub(crate) fn waits(&self, topic: &str) -> Option<bool> {
         let mut any_waits = None;
-        self.patterns.for_each_match(topic, |waits| any_waits = any_waits.max(Some(waits)));
+        self.patterns.read().for_each_match(topic, |waits| any_waits = any_waits.max(Some(waits)));
         any_waits
     }
 
@@ -58,7 +74,7 @@ impl StoredTopics {
     pub(crate) fn separate(&self, topic: &Topic, matched: &mut Matched) {
         let is_captured = matched.remote.iter().any(|other| other.mark.is_some())
             || matched.local.iter().any(|local| local.client.capture.get().is_some());
-        if !is_captured && self.patterns.is_empty() && !self.is_in_doubt {
+        if !is_captured && self.patterns.read().is_empty() && !self.is_in_doubt {
             return;
         }
 
@@ -77,7 +93,7 @@ impl StoredTopics {
                 acknowledge = acknowledge.max(Some(mark.acknowledge));
             }
         }
-        self.patterns.for_each_match(topic.as_str(), |waits| {
+        self.patterns.read().for_each_match(topic.as_str(), |waits| {
             acknowledge = acknowledge.max(Some(if waits { Acknowledge::WhenStored } else { Acknowledge::AtOnce }));
         });
 

@@ -4,6 +4,7 @@
 //! These subscriptions also show the streams to other nodes and realms. A captured message is proposed once, and only
 //! here, because a second leader may have got it too.
 
+use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::sync::Arc;
 
@@ -48,40 +49,62 @@ pub trait Settle: Debug + Send + Sync {
 pub(super) struct Capture {
     local: Arc<Local>,
     pubsub: PubSub,
-    /// By the name of the stream, and whether it has opted out of acknowledging.
-    streams: Mutex<HashMap<(String, bool), Subscriptions>>,
+    /// `None` unless this node leads.
+    captured: Mutex<Option<Captured>>,
     /// One for each [`Inflow`].
     tasks: Mutex<JoinSet<()>>,
 }
 
+#[derive(Debug, Default)]
+struct Captured {
+    /// By the name of the stream.
+    streams: HashMap<String, Subscriptions>,
+    /// The streams for which a subscription has failed. They are tried again with each change.
+    incomplete: BTreeSet<String>,
+}
+
 impl Capture {
     pub(super) fn new(local: Arc<Local>, pubsub: PubSub) -> Self {
-        Self { local, pubsub, streams: Mutex::default(), tasks: Mutex::default() }
+        Self { local, pubsub, captured: Mutex::default(), tasks: Mutex::default() }
     }
 
     /// Makes the subscriptions match the streams and this node's role.
     pub(super) fn resubscribe(&self) {
-        let mut streams = self.streams.lock();
-        let mut wanted = HashMap::default();
-        if self.local.is_leading() {
-            for (name, topics, no_ack) in self.local.state.read().published_streams() {
-                wanted.insert((name.to_owned(), no_ack), topics.to_vec());
+        let mut captured = self.captured.lock();
+        if !self.local.is_leading() {
+            *captured = None;
+            return;
+        }
+
+        let state = self.local.state.read();
+        let redefined = self.local.redefined_for_capture.take().filter(|_| captured.is_some());
+        let Captured { streams, incomplete } = captured.get_or_insert_default();
+        let mut names =
+            redefined.unwrap_or_else(|| state.names().map(str::to_owned).chain(streams.keys().cloned()).collect());
+        names.append(incomplete);
+        let wanted_for = |name: &str| state.published_to(name).map(|(topics, no_ack)| (topics.to_vec(), no_ack));
+        let wanted: Vec<_> = names.into_iter().map(|name| (wanted_for(&name), name)).collect();
+        drop(state);
+
+        // Streams give up their topics before new streams take them, so that no message is stored twice.
+        for (wanted, name) in &wanted {
+            if streams.get(name).map(|old| old.no_ack) != wanted.as_ref().map(|(_, no_ack)| *no_ack) {
+                streams.remove(name);
             }
         }
-        // Streams give up their topics before new streams take them, so that no message is stored twice.
-        streams.retain(|stream, _| wanted.contains_key(stream));
-        for (stream, subscriptions) in streams.iter_mut() {
-            subscriptions.set(wanted.remove(stream).unwrap_or_default());
-        }
-        for ((name, no_ack), topics) in wanted {
-            let subscriptions = self.start(&name, no_ack);
-            streams.entry((name, no_ack)).or_insert(subscriptions).set(topics);
+        let mut wanted: Vec<_> = wanted.into_iter().filter_map(|(wanted, name)| Some((name, wanted?))).collect();
+        wanted.sort_by_key(|(name, _)| !streams.contains_key(name));
+
+        for (name, (topics, no_ack)) in wanted {
+            let subscriptions = streams.entry(name.clone()).or_insert_with(|| self.start(&name, no_ack));
+            subscriptions.set(topics);
+            incomplete.extend(subscriptions.topics.is_empty().then_some(name));
         }
     }
 
     /// Ends the subscriptions, and waits until each queued message is stored or counted as lost.
     pub(super) async fn finish(&self) {
-        self.streams.lock().clear();
+        *self.captured.lock() = None;
         let tasks = std::mem::take(&mut *self.tasks.lock());
         tasks.join_all().await;
     }
@@ -92,6 +115,7 @@ impl Capture {
         let subscriptions = Subscriptions {
             pubsub: self.pubsub.clone(),
             client: Arc::clone(queue.client()),
+            no_ack,
             topics: Vec::new(),
             active: HashMap::default(),
             ended: ended.clone(),
@@ -109,6 +133,8 @@ impl Capture {
 struct Subscriptions {
     pubsub: PubSub,
     client: Arc<ClientState>,
+    /// Whether the stream has opted out of acknowledging.
+    no_ack: bool,
     /// The topics that `active` covers completely.
     topics: Vec<String>,
     active: HashMap<Pattern, Arc<Subscription>>,

@@ -20,6 +20,7 @@ use super::logins::Logins;
 use super::metrics::StreamMetrics;
 use super::open_changes::{CHANGED, OpenChange, Seen, changed_by};
 use super::read_ahead::ReadAhead;
+use super::redefined::Redefined;
 use super::signals::Signals;
 use crate::error::LogError;
 use crate::host::{self, HashMap};
@@ -67,6 +68,8 @@ pub(super) struct Local {
     pub(super) topics_changed: watch::Sender<u64>,
     /// Like `topics_changed`, but also without a replica.
     pub(super) topics_learned: watch::Sender<()>,
+    pub(super) redefined_for_capture: Redefined,
+    pub(super) redefined_for_catalog: Redefined,
     /// It is set before the node admits a client.
     pub(super) logins: OnceLock<Logins>,
     advisories: Advisories,
@@ -105,6 +108,8 @@ impl Local {
             read_ahead: ReadAhead::default(),
             topics_changed: watch::Sender::new(host::random()),
             topics_learned: watch::Sender::default(),
+            redefined_for_capture: Redefined::default(),
+            redefined_for_catalog: Redefined::default(),
             logins: OnceLock::new(),
             proposed: Mutex::new(Proposed { last_ticket: host::random(), ..Proposed::default() }),
             changes: Signals::new(),
@@ -249,11 +254,18 @@ impl Local {
     }
 
     pub(super) fn apply(&self, batch: &Batch) -> Result<(), LogError> {
-        let effects = self.state.write().apply(batch.index, batch.time, &batch.data);
+        let mut state = self.state.write();
+        let effects = state.apply(batch.index, batch.time, &batch.data);
+        if let Some(effects) = effects.as_ref().ok().filter(|effects| !effects.redefined.is_empty()) {
+            self.redefined_for_capture.add(&effects.redefined);
+            self.redefined_for_catalog.add(&effects.redefined);
+        }
+        drop(state);
+
         self.failure.check()?;
         let effects = effects.map_err(|error| LogError::Refused(error.to_string()))?;
         self.metrics.stored.inc_by(effects.stored);
-        if effects.topics_changed {
+        if !effects.redefined.is_empty() {
             self.note_new_topics();
         }
         if self.is_leading() {
@@ -281,17 +293,24 @@ impl Local {
         Ok(())
     }
 
+    /// Puts another state in the place of this one.
+    pub(super) fn replace_state(&self, new: State) {
+        let mut state = self.state.write();
+        *state = new;
+        self.redefined_for_capture.add_all();
+        self.redefined_for_catalog.add_all();
+    }
+
     /// Makes all waiting requests check the state and this node's role again.
     pub(super) fn wake_all(&self) {
         self.check_term(&mut self.proposed.lock());
         self.changes.wake_all();
+        self.consumer_changes.wake_all();
         self.note_new_topics();
     }
 
     fn note_new_topics(&self) {
         self.topics_changed.send_modify(|version| *version = version.wrapping_add(1));
-        // The stream of a waiting pull may be gone.
-        self.consumer_changes.wake_all();
     }
 
     /// Makes all that waits for the changes of some stream look again.

@@ -307,13 +307,13 @@ impl Applier {
 impl Application for Applier {
     fn restore(&self, snapshot: Option<&[u8]>, tables: Arc<Tables>, pause: &mut dyn FnMut()) -> Result<(), LogError> {
         let local = self.running()?;
-        *local.state.write() = State::default();
+        local.replace_state(State::default());
         local.failure.clear();
         let state = match snapshot {
             Some(snapshot) => decode(snapshot, tables, &local.failure, pause)?,
             None => State::new(local.failure.watch(tables)),
         };
-        *local.state.write() = state;
+        local.replace_state(state);
         local.read_ahead.clear();
         local.wake_all();
         Ok(())

@@ -13,6 +13,7 @@ mod keyed;
 mod large;
 mod latest;
 mod leases;
+mod lookup;
 mod marks;
 mod model;
 mod order;

@@ -22,6 +22,8 @@ const ROUNDS_TO_SETTLE: usize = 6;
 /// Idle sessions move their position after this many.
 const ROUNDS_TO_WAKE: u64 = 12;
 
+const PAUSE_PER_STREAM: Duration = Duration::from_micros(20);
+
 /// Takes the first view at once. The future never returns.
 pub(in crate::mqtt) fn follow(filler: Arc<Filler>, mesh: Option<Mesh>) -> impl Future<Output = ()> {
     let version = load_sources(&filler);
@@ -47,8 +49,8 @@ fn load_sources(filler: &Filler) -> Option<u64> {
         return None;
     }
 
-    let (version, rows) = catalog.rows_after(u64::MAX).now_or_never()?;
-    let streams = rows.iter().filter_map(|row| match row {
+    let update = catalog.rows_after(u64::MAX).now_or_never()?;
+    let streams = update.rows.values().flatten().filter_map(|row| match row {
         CatalogRow::Stream(stream) if stream.name != DEAD_LETTERS => {
             Some((stream.name.clone(), parse_patterns(&stream.topics).ok()?))
         }
@@ -58,21 +60,29 @@ fn load_sources(filler: &Filler) -> Option<u64> {
 
     filler.reader.forget_streams();
     filler.update(|view, _| view.sources = Some(sources));
-    Some(version)
+    Some(update.version)
 }
 
 async fn follow_sources(filler: &Filler, mut version: Option<u64>) {
     let catalog = filler.streams.catalog();
     loop {
-        match version {
-            Some(known) => _ = catalog.rows_after(known).await,
-            None => catalog.known().await,
-        }
+        let streams = match version {
+            Some(known) => catalog.rows_after(known).await.rows.len() as u32,
+            None => {
+                catalog.known().await;
+                0
+            }
+        };
 
         let knew_none = version.is_none() || !may_have_streams(filler);
         version = load_sources(filler);
         if knew_none {
             filler.wake_sessions();
+        }
+
+        // Each round visits all streams, here and in every session. So the changes of a large catalog share rounds.
+        if streams >= 100 {
+            sleep(PAUSE_PER_STREAM * streams).await;
         }
     }
 }

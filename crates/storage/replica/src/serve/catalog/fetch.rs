@@ -86,8 +86,12 @@ pub(super) async fn of_member(log: &Log, node: PeerId) -> Result<Contents> {
     Ok(contents)
 }
 
+/// All rows of the local replica, which include the streams that were redefined so far.
 pub(super) fn of_replica(local: &Local) -> Contents {
-    let rows = local.state.read().catalog_rows().collect();
+    let state = local.state.read();
+    local.redefined_for_catalog.take();
+    let rows = state.catalog_rows().collect();
+    drop(state);
     Contents::new(Knowledge::Own, rows)
 }
 

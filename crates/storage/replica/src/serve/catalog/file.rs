@@ -8,7 +8,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use sinew_wire::stream::CatalogRow;
 
-use super::contents::{Contents, Knowledge, Patterns};
+use super::contents::{Contents, Knowledge, Patterns, by_stream};
 use crate::channel::json;
 use crate::host;
 use crate::shared::LogConfig;
@@ -53,7 +53,7 @@ fn parse(bytes: &[u8], realm: &str) -> io::Result<Contents> {
 
     // As in 0.1.3, its patterns hold for as long as there is a sign of their log.
     let knowledge = file.knowledge.unwrap_or(Knowledge::Own);
-    Ok(Contents { knowledge, rows: Arc::new(file.rows), patterns: file.no_ack_by_pattern })
+    Ok(Contents { knowledge, rows: Arc::new(by_stream(&file.rows)), patterns: file.no_ack_by_pattern })
 }
 
 pub(super) fn encode(contents: &Contents, realm: &str) -> Vec<u8> {
@@ -85,9 +85,8 @@ mod tests {
     #[test]
     fn the_rows_of_0_1_4_are_read() {
         let contents = parse(include_bytes!("../../../tests/stored/stored-topics.json"), "default").unwrap();
-        let [CatalogRow::Stream(stream), CatalogRow::Replies { .. }] = &contents.rows[..] else {
-            panic!("{contents:?}")
-        };
+        let rows: Vec<_> = contents.lasting_rows().collect();
+        let [CatalogRow::Stream(stream), CatalogRow::Replies { .. }] = rows[..] else { panic!("{contents:?}") };
         assert_eq!(stream.topics, ["meters.>"]);
         assert_eq!(contents.knowledge, Knowledge::Own);
     }

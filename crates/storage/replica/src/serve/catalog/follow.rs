@@ -93,7 +93,7 @@ impl Follower {
             failing_since = has_failed.then(|| failing_since.unwrap_or_else(clock::now));
             let retry = failing_since.map_or(Duration::ZERO, clock::since) / 8;
             let news = async {
-                // Each round visits all rows, so a large catalog is read less often.
+                // A round may visit all rows, so a large catalog is read less often.
                 let rows = self.catalog.state.borrow().contents.rows.len() as u64;
                 if rows >= 100 {
                     sleep(Duration::from_micros(10 * rows)).await;
@@ -137,21 +137,53 @@ impl Follower {
         let is_leading = was_leading && local.is_leading();
         if is_leading {
             self.confirm(contents, local.log.node());
-        } else if local.has_replica() {
-            self.catalog.edit(|state| state.contents.add(contents.unless_empty()));
+        } else {
+            let contents = if local.has_replica() { contents.unless_empty() } else { Contents::default() };
+            self.catalog.edit(|state| state.contents.add(contents));
         }
         is_leading
     }
 
+    /// Takes only the streams that have changed. Returns false if all have to be read.
+    ///
+    /// The replica was current when it was last read whole, and has only moved forward since. So it may remove streams.
+    fn read_redefined(&self) -> bool {
+        let local = &self.context.local;
+        let leader = local.view.borrow().leader;
+        let known = self.catalog.state.borrow();
+        let mirrors_replica = known.mirrors_replica && known.leader == leader;
+        drop(known);
+        if !mirrors_replica {
+            return false;
+        }
+
+        let state = local.state.read();
+        let Some(names) = local.redefined_for_catalog.take() else {
+            drop(state);
+            self.catalog.edit(|state| state.mirrors_replica = false);
+            return false;
+        };
+        let changed = names.iter().map(|name| (name.clone(), state.catalog_rows_of(name))).collect();
+        drop(state);
+        self.catalog.replace(changed);
+        true
+    }
+
     async fn confirm_replica(&self) -> Result<(), Rejection> {
         let local = &self.context.local;
-        if self.read_replica() {
+        let is_mirrored = self.read_redefined();
+        let is_leading = if is_mirrored { local.is_leading() } else { self.read_replica() };
+        if is_leading {
             return Ok(());
         } else if local.view.borrow().leader.is_none() {
             return Err(LogError::no_leader().into());
         }
 
         local.log.read_index().await?;
+        if self.read_redefined() {
+            return Ok(());
+        }
+
         let contents = fetch::of_replica(local);
         // A replica that restarts empties its state.
         let leader = local.view.borrow().leader.ok_or_else(LogError::no_leader)?;
@@ -191,6 +223,7 @@ impl Follower {
             contents.add_patterns(self.catalog.announced(Some(leader)));
         }
         self.catalog.edit(|state| {
+            state.mirrors_replica = contents.knowledge == Knowledge::Own;
             state.contents = contents;
             state.leader = Some(leader);
         });
@@ -273,14 +306,14 @@ impl Follower {
         let mut changes = self.catalog.state.subscribe();
         let mut has_failed = false;
         loop {
-            let mut contents = changes.borrow_and_update().contents.clone();
-            // A store may be created while the user's programs do not run.
-            if is_users && !contents.knowledge.has_streams() {
-                contents = Contents::default();
-            }
-            let encoded = file::encode(&contents, realm);
-            let is_needless =
-                saved.is_none() && !contents.knowledge.has_streams() && (is_users || !log.realm().is_told_to_join());
+            let (encoded, has_streams) = {
+                let (state, nothing) = (changes.borrow_and_update(), Contents::default());
+                let has_streams = state.contents.knowledge.has_streams();
+                // A store may be created while the user's programs do not run.
+                let contents = if is_users && !has_streams { &nothing } else { &state.contents };
+                (file::encode(contents, realm), has_streams)
+            };
+            let is_needless = saved.is_none() && !has_streams && (is_users || !log.realm().is_told_to_join());
             if is_needless || saved.as_ref() == Some(&encoded) {
                 let _never_closed = changes.changed().await;
                 continue;

@@ -1,6 +1,6 @@
 //! The catalog, as the rest of the node and other members use it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -11,7 +11,7 @@ use sinew_wire::stream::{CatalogPage, CatalogRow, PAGE_BYTES, Response};
 use sinew_wire::{MAX_TOPIC, PeerId, codec};
 use tokio::sync::watch;
 
-use super::contents::{Contents, Knowledge, Patterns, acknowledge};
+use super::contents::{Contents, Knowledge, Patterns, Rows, acknowledge};
 use super::file;
 use super::presence::{Doubt, Opinion};
 use crate::network::{Peer, Tag};
@@ -19,6 +19,21 @@ use crate::serve::errand::Answer;
 use crate::serve::local::Local;
 
 const PAGE_PATTERNS: usize = PAGE_BYTES / MAX_TOPIC;
+
+/// A reader that is more changes behind than this reads all streams again.
+const MAX_RECENT: usize = 1_024;
+
+/// One version of the catalog's rows.
+#[derive(Debug)]
+pub struct CatalogUpdate {
+    /// See [`Catalog::version`].
+    pub version: u64,
+    /// The rows of each stream, by its name. The stream's own row is the first. Drop them soon, or the next change has
+    /// to copy them.
+    pub rows: Arc<BTreeMap<String, Vec<CatalogRow>>>,
+    /// The streams that were created, changed or removed since the reader's version. `None` stands for all.
+    pub changed: Option<Vec<String>>,
+}
 
 /// The realm's streams, as far as this node knows them.
 #[derive(Debug)]
@@ -42,8 +57,13 @@ pub(super) struct State {
     pub(super) doubt: Option<Doubt>,
     /// Whether all addresses to join had answered when the doubt was last reviewed.
     pub(super) has_met_all: bool,
+    /// The contents are exactly what the local replica had when its redefined streams were last taken.
+    pub(super) mirrors_replica: bool,
     /// Changes with the rows.
     version: u64,
+    /// The streams that have changed after the version `recent_since`, each with the version of its change.
+    recent: VecDeque<(u64, String)>,
+    recent_since: u64,
 }
 
 impl Catalog {
@@ -72,11 +92,14 @@ impl Catalog {
         self.state.borrow().version
     }
 
-    /// Waits for rows of another version than `known`, and returns them with theirs. Cancel safe.
-    pub async fn rows_after(&self, known: u64) -> (u64, Arc<Vec<CatalogRow>>) {
+    /// Waits for rows of another version than `known`, and returns them. Cancel safe.
+    pub async fn rows_after(&self, known: u64) -> CatalogUpdate {
         let _never_closed = self.state.subscribe().wait_for(|state| state.version != known).await.is_ok();
         let state = self.state.borrow();
-        (state.version, Arc::clone(&state.contents.rows))
+        let recent = state.recent.iter().rev().take_while(|(version, _)| *version > known);
+        let is_recent = (state.recent_since..state.version).contains(&known);
+        let changed = is_recent.then(|| recent.map(|(_, name)| name.clone()).collect());
+        CatalogUpdate { version: state.version, rows: Arc::clone(&state.contents.rows), changed }
     }
 
     /// Waits until the catalog has all changes that are done by now, which needs a leader. Cancel safe.
@@ -199,9 +222,37 @@ impl Catalog {
         Response::Catalog(page).into()
     }
 
-    /// Only one task may call it.
+    /// Replaces the rows of some streams, without looking at the others. Only the task that calls `edit` may call it.
+    pub(super) fn replace(&self, mut changed: Rows) {
+        let old = self.state.borrow();
+        changed.retain(|name, rows| old.contents.rows.get(name).map(Vec::as_slice).unwrap_or_default() != &rows[..]);
+        drop(old);
+        if changed.is_empty() {
+            return;
+        }
+
+        self.state.send_modify(|state| {
+            state.version += 1;
+            let version = state.version;
+            state.recent.extend(changed.keys().map(|name| (version, name.clone())));
+            let excess = state.recent.len().saturating_sub(MAX_RECENT);
+            if let Some((forgotten, _)) = state.recent.drain(..excess).next_back() {
+                state.recent_since = forgotten;
+            }
+
+            let (former, new) = state.contents.replace(changed);
+            if former != new {
+                self.pubsub.change_stored_topics(parsed(&former), parsed(&new));
+                self.local.metrics.patterns.store(state.contents.patterns.len() as u64, Ordering::Relaxed);
+            }
+        });
+        self.local.topics_learned.send_replace(());
+    }
+
+    /// Only one task may call it. It visits all streams.
     pub(super) fn edit(&self, change: impl FnOnce(&mut State)) {
         let mut new = self.state.borrow().clone();
+        new.mirrors_replica = false;
         change(&mut new);
         new.doubt.take_if(|_| new.contents.knowledge.has_streams());
 
@@ -209,7 +260,11 @@ impl Catalog {
         if new == *old {
             return;
         }
-        new.version += u64::from(new.contents.rows != old.contents.rows);
+        if new.contents.rows != old.contents.rows {
+            new.version += 1;
+            new.recent.clear();
+            new.recent_since = new.version;
+        }
         let keeps_routes = new.contents.patterns == old.contents.patterns
             && new.leader == old.leader
             && new.doubt.is_some() == old.doubt.is_some();
@@ -224,13 +279,14 @@ impl Catalog {
     }
 
     fn stored_topics(&self, state: &State) -> StoredTopics {
-        let named = state.contents.patterns.iter();
-        let patterns =
-            named.filter_map(|(pattern, no_ack)| Some((Pattern::parse(pattern).ok()?, acknowledge(*no_ack))));
         let leader = match state.leader {
             Some(_) => Leader::Current,
             None => Leader::Unknown,
         };
-        StoredTopics::new(patterns, leader, state.doubt.is_some())
+        StoredTopics::new(parsed(&state.contents.patterns), leader, state.doubt.is_some())
     }
+}
+
+fn parsed(patterns: &Patterns) -> impl Iterator<Item = (Pattern, Acknowledge)> {
+    patterns.iter().filter_map(|(pattern, no_ack)| Some((Pattern::parse(pattern).ok()?, acknowledge(*no_ack))))
 }

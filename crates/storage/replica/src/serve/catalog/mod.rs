@@ -18,4 +18,4 @@ mod presence;
 mod review;
 
 pub(super) use contents::acknowledge;
-pub use handle::Catalog;
+pub use handle::{Catalog, CatalogUpdate};
