@@ -179,6 +179,8 @@ impl Interim {
 pub(super) struct Reply {
     id: u64,
     to: Option<mpsc::Sender<(u64, Answer)>>,
+    /// No client waits for the answer. Only a leader on this node learns that.
+    pub(super) is_unawaited: bool,
 }
 
 impl Reply {
@@ -189,7 +191,7 @@ impl Reply {
 
     /// The channel must have room for all open errands of its owner.
     pub(super) fn new(id: u64, to: &mpsc::Sender<(u64, Answer)>) -> Self {
-        Self { id, to: Some(to.clone()) }
+        Self { id, to: Some(to.clone()), is_unawaited: false }
     }
 
     pub(super) fn interim(&self) -> Interim {

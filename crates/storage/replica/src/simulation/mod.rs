@@ -17,6 +17,7 @@ mod process;
 mod setup;
 mod sites;
 mod trace;
+mod unawaited;
 mod wires;
 mod world;
 
