@@ -106,7 +106,8 @@ export const NO_WEBSOCKET =
   'this platform has no global WebSocket. On Node.js 20, install the package "ws" and pass its class: ' +
   'import { WebSocket } from "ws"; connect({ WebSocket })';
 
-const LOOPBACK = /^(localhost|.+\.localhost|127(\.\d+){3}|\[::1\])$/;
+/** @internal */
+export const LOOPBACK = /^(localhost|.+\.localhost|127(\.\d+){3}|\[::1\])$/;
 
 /** @internal Whether the traffic to a server crosses a network without encryption. */
 export function isExposed({ protocol, hostname }: URL): boolean {

@@ -58,7 +58,7 @@ impl Client {
             servers: None,
             reads_environment: true,
             discovers_servers: true,
-            features: Features::OURS,
+            features: Features::OURS.with(Features::LARGE_PARTS),
             realm: None,
             name: process_name(),
             identity: None,

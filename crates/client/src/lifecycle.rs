@@ -49,6 +49,7 @@ impl Shared {
             state.max_frame = self.config.frame_limits.run.min(sinew_wire::FrameLimits::default().run);
             state.node = Some(welcome.node);
             state.sends_json = !welcome.features.contains(sinew_wire::Features::RELEASE_0_3_0);
+            state.sends_large_parts = welcome.features.contains(sinew_wire::Features::LARGE_PARTS);
             state.streams.set_json_limit(state.sends_json.then_some(state.limits.for_streams().payload));
             state.streams.attach();
             let window = state.link_window();

@@ -55,11 +55,15 @@ impl RunOptions {
 /// Frames that wait to be written, one after the other in one buffer.
 ///
 /// The last frame may be an *open run*, which grows while messages share its options, and either share its topic or can
-/// be mixed. Its header is rewritten when the run is closed and its length is known. A batch is therefore one chunk.
+/// be mixed. Its header is rewritten when the run is closed and its length is known. A batch is therefore one chunk,
+/// unless it shares large bodies.
 #[derive(Debug, Default)]
 pub(crate) struct Batch {
     bytes: BytesMut,
     open: Option<OpenRun>,
+    /// The bodies that were not copied, each with its place in `bytes`.
+    shared: Vec<(usize, Bytes)>,
+    shared_bytes: usize,
     /// Scratch space for encoding a header.
     header: BytesMut,
 }
@@ -101,9 +105,14 @@ impl OpenRun {
 }
 
 impl Batch {
-    /// The size in bytes.
+    /// The size in bytes, without the shared bodies.
     pub(crate) fn len(&self) -> usize {
         self.bytes.len()
+    }
+
+    /// The size in bytes, with the shared bodies.
+    pub(crate) fn total_len(&self) -> usize {
+        self.bytes.len() + self.shared_bytes
     }
 
     /// Whether the open run has this topic, which is then known to be valid.
@@ -194,11 +203,27 @@ impl Batch {
         encode(&mut self.bytes);
     }
 
-    /// Takes all frames. The empty buffer `spare` holds the next batch.
-    pub(crate) fn take(&mut self, spare: BytesMut) -> Bytes {
+    /// Appends a frame without copying its body.
+    pub(crate) fn share(&mut self, head: impl FnOnce(&mut BytesMut), body: Bytes) {
+        self.frames(head);
+        self.shared_bytes += body.len();
+        self.shared.push((self.bytes.len(), body));
+    }
+
+    /// Moves all frames to `chunks`, of which the last is never a shared body. The empty buffer `spare` holds the next
+    /// batch.
+    pub(crate) fn take(&mut self, spare: BytesMut, chunks: &mut Vec<Bytes>) {
         debug_assert!(spare.is_empty());
         self.close_run();
-        std::mem::replace(&mut self.bytes, spare).freeze()
+        let mut rest = std::mem::replace(&mut self.bytes, spare).freeze();
+
+        let mut taken = 0;
+        for (place, body) in self.shared.drain(..) {
+            chunks.extend([rest.split_to(place - taken), body]);
+            taken = place;
+        }
+        self.shared_bytes = 0;
+        chunks.push(rest);
     }
 
     /// Frees the buffer if it is empty.
@@ -212,6 +237,8 @@ impl Batch {
     pub(crate) fn clear(&mut self) {
         self.open = None;
         self.bytes.clear();
+        self.shared.clear();
+        self.shared_bytes = 0;
     }
 }
 
@@ -323,7 +350,9 @@ pub(crate) async fn write_loop(
         }
         match next {
             WriterStep::Write { has_bulk } => {
-                spares.keep(&chunks);
+                if !link.is_in_process() || !chunks.last().is_some_and(|batch| begins_with_large_frame(batch)) {
+                    spares.keep(&chunks);
+                }
                 response_timer.write();
                 response_timer.during(link.send_frames(&mut chunks, has_bulk)).await?;
                 spares.refill(&mut spare);
@@ -350,6 +379,11 @@ pub(crate) async fn write_loop(
             }
         }
     }
+}
+
+/// A node in this process keeps the buffer of such a frame instead of copying it, if the client lets go of it.
+fn begins_with_large_frame(batch: &[u8]) -> bool {
+    batch.first_chunk().is_some_and(|len| u32::from_le_bytes(*len) as usize > 2 * RUN_BYTES)
 }
 
 /// Written buffers, kept for reuse. Allocating a fresh buffer of this size costs more than filling it.

@@ -91,6 +91,7 @@ pub(crate) fn start_session(
     let config = &shared.config;
     // The dialer may be that of another client.
     reader.set_frame_limits(config.frame_limits);
+    reader.allow_split_frames();
     let connection = Connection {
         server: server.clone(),
         node: welcome.node,
@@ -404,8 +405,8 @@ impl Handler for FrameHandler {
                 Ok(())
             }
             FrameKind::Call => {
-                let frame = CallFrame::decode(frame.body)?;
-                self.shared.on_call_frame(self.link, &frame).map_err(End::violation)
+                let decoded = CallFrame::decode(frame.body)?;
+                self.shared.on_call_frame(self.link, &decoded, &frame).map_err(End::violation)
             }
         }
     }
@@ -418,7 +419,7 @@ impl Handler for FrameHandler {
 impl FrameHandler {
     /// Validates a run and puts it into its inbox. Later code relies on this validation.
     fn deliver(&mut self, frame: Frame<'_>) -> Result<(), End> {
-        let (header, block) = DeliverHeader::decode(frame.body)?;
+        let (header, block) = DeliverHeader::decode_frame(&frame)?;
         let expiry = self.clock.take_expiry();
         // Runs may still arrive for a subscription that was just dropped.
         let Some(inbox) = self.inbox(header.subscription) else { return Ok(()) };

@@ -129,6 +129,8 @@ pub(crate) struct State {
     pub(crate) node: Option<PeerId>,
     /// That node knows no arrays, so the client converts them to JSON.
     pub(crate) sends_json: bool,
+    /// That node splits large data frames for the peers that need it.
+    pub(crate) sends_large_parts: bool,
     /// The number of blocked senders.
     pub(crate) waiting: usize,
     /// Entry bytes that have overtaken the first blocked sender.
@@ -326,11 +328,11 @@ impl FrameSource for Shared {
         }
 
         let is_awaited = state.turns.is_awaited;
-        let batch_bytes = state.batch.len();
+        let batch_bytes = state.batch.total_len();
         let open_calls = state.calls.open.len() + state.serving.open.len();
         let has_bulk = state.turns.next_batch(turn, batch_bytes, open_calls);
         if batch_bytes > 0 {
-            chunks.push(state.batch.take(std::mem::take(spare)));
+            state.batch.take(std::mem::take(spare), chunks);
             state.confirmations.mark();
             state.calls.written = state.calls.last;
         }
@@ -419,6 +421,11 @@ impl State {
     /// Whether a frame of an open call may be appended to the batch.
     pub(crate) fn has_call_room(&self) -> bool {
         self.batch.len() < MAX_BATCH_BYTES
+    }
+
+    /// Whether a data frame may be appended. Shared bodies hold up only other data, so small calls overtake a transfer.
+    pub(crate) fn has_data_room(&self) -> bool {
+        self.batch.total_len() < MAX_BATCH_BYTES
     }
 
     pub(crate) const fn link_window(&self) -> LinkWindow {

@@ -61,8 +61,9 @@ export class Caller implements Part {
     this.#turn = connection.gate(true);
     this.#lanes = new Lanes(connection, () => this.#limit);
     connection.parts.add(this);
-    connection.onControl('Limit', ({ limit, allowed }) => {
+    connection.onControl('Limit', ({ limit, allowed }, link) => {
       if (limit === 'max_calls_per_client') this.allowed = allowed;
+      if (limit === 'call_credit') link.maxWindow = allowed;
     });
 
     // Each side numbers the calls that it opens, so a frame's number alone does not tell the call.

@@ -51,6 +51,7 @@ export class Outgoing extends Pipe {
     this.#connection = connection;
     this.#input = input;
     this.#onEnd = onEnd;
+    if (spec.window) this.mayWiden = false;
 
     const { body, until, signal, isEndless } = spec;
     const isLarge = body.length > MAX_CHUNK;

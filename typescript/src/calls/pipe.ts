@@ -5,13 +5,25 @@ import { Queue } from '../core/queue.js';
 import { ARRAYS, BYTES, type Packed, TEXT } from '../encode.js';
 import { forNode } from '../payload.js';
 import { concat, detached, EMPTY, type Id } from '../wire/bytes.js';
-import { type CallerFrame, END_ITEM, MARK_SHIFT, MAX_CHUNK, writeCallerFrame } from '../wire/calls.js';
+import {
+  type CallerFrame,
+  END,
+  END_ITEM,
+  MARK_SHIFT,
+  MAX_CHUNK,
+  MAX_LARGE_CHUNK,
+  writeCallerFrame,
+} from '../wire/calls.js';
 import type { Items } from './items.js';
 
 /** A node may reduce a window to 64 KiB, so a higher threshold for returning credit might never be reached. */
 const GRANT_BYTES = 32 << 10;
 
 export const DEFAULT_WINDOW = 256 << 10;
+
+/** The window for large values on a fast link, and how many calls may have it. The node buffers what they allow. */
+const WIDE_WINDOW = 1 << 20;
+const MAX_WIDE_CALLS = 8;
 
 /** How often the mark may change between consecutive empty items, until the reader has caught up. */
 const MAX_MARK_CHANGES = 1 << 16;
@@ -53,9 +65,12 @@ export class Pipe {
   /** It is called when something has arrived, and when the call has ended. */
   onChange = nothing;
 
+  protected mayWiden = true;
+
   readonly #connection: Connection;
   readonly #side: number;
-  readonly #threshold: number;
+  readonly #window: number;
+  #isWide = false;
   #credit: number;
   #round = 0;
   #wakeSender = nothing;
@@ -83,7 +98,7 @@ export class Pipe {
     this.#connection = connection;
     this.#side = side;
     this.#credit = credit;
-    this.#threshold = Math.min(window / 2, GRANT_BYTES);
+    this.#window = window;
   }
 
   write(frame: CallerFrame): void {
@@ -109,7 +124,9 @@ export class Pipe {
       this.#partCost = 0;
     }
 
-    this.#returnCredit(0);
+    // Thin links split data frames, so a full frame of a still larger value has crossed only fast links.
+    const isFast = this.link.isFast && bytes.length + +!(flags & END_ITEM) > MAX_CHUNK;
+    if (!(flags & END)) this.#returnCredit(isFast ? this.#widen() : 0);
     return true;
   }
 
@@ -174,7 +191,7 @@ export class Pipe {
       } else if (!hasRoom()) {
         await this.#connection.linger(hasRoom, Infinity);
       } else {
-        const body = bytes.subarray(at, at + Math.min(this.#credit, MAX_CHUNK));
+        const body = bytes.subarray(at, at + Math.min(this.#credit, this.link.isFast ? MAX_LARGE_CHUNK : MAX_CHUNK));
         at += body.length;
         this.#credit -= body.length;
         this.write({
@@ -190,9 +207,21 @@ export class Pipe {
   }
 
   close(): void {
+    if (this.isOpen && this.#isWide) this.link.wideCalls--;
     this.isOpen = false;
     this.#wakeSender();
     this.onChange();
+  }
+
+  /** Returns by how much the window has grown. */
+  #widen(): number {
+    const { link } = this;
+    const increase = Math.min(link.maxWindow, WIDE_WINDOW) - this.#window;
+    if (this.#isWide || !this.mayWiden || increase <= 0 || link.wideCalls >= MAX_WIDE_CALLS) return 0;
+
+    this.#isWide = true;
+    link.wideCalls++;
+    return increase;
   }
 
   #returnCredit(bytes: number): void {
@@ -204,7 +233,7 @@ export class Pipe {
       this.#partCost = 0;
     }
 
-    if (this.#unreturned >= this.#threshold) {
+    if (this.#unreturned >= Math.min(this.#window / 2, GRANT_BYTES)) {
       this.allow(this.#unreturned);
       this.#unreturned = 0;
     }

@@ -2,11 +2,11 @@
 
 import { arrayCodec } from '../encode.js';
 import { invalid, messageOf, refused, SinewError } from '../errors.js';
-import { type Config, isExposed, type Secret, type WebSocketLike } from '../options.js';
+import { type Config, isExposed, LOOPBACK, type Secret, type WebSocketLike } from '../options.js';
 import { checkSize } from '../payload.js';
 import { utf8 } from '../wire/bytes.js';
 import { type ControlOf, FEATURES, LOGIN_FEATURES, PROTOCOL_VERSION, RELEASE_020 } from '../wire/control.js';
-import { READS_ARRAYS, type Refusal } from '../wire/control.js';
+import { LARGE_PARTS, READS_ARRAYS, type Refusal } from '../wire/control.js';
 import { CONTROL } from '../wire/frames.js';
 import { Link } from './link.js';
 
@@ -94,7 +94,11 @@ export function dial(
       realm: config.realm,
       instance: identity.instance,
       name: config.name,
-      features: FEATURES | (login ? LOGIN_FEATURES : 0n) | (arrayCodec() ? READS_ARRAYS : 0n),
+      features:
+        FEATURES |
+        (login ? LOGIN_FEATURES : 0n) |
+        (arrayCodec() ? READS_ARRAYS : 0n) |
+        (LOOPBACK.test(new URL(server).hostname) ? LARGE_PARTS : 0n),
     });
   });
 
@@ -106,6 +110,7 @@ export function dial(
       } else if (message?.type === 'LoggedIn') {
         id = message.id;
       } else if (message?.type === 'Welcome') {
+        link.isFast = !!(message.features & LARGE_PARTS);
         if (message.features & RELEASE_020) events.welcome(link, message, id);
         else link.end(new SinewError('connection', TOO_OLD));
       } else if (message?.type === 'Goodbye') {

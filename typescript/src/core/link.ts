@@ -5,7 +5,7 @@ import type { Codec, Control } from '../wire/control.js';
 import { FrameSplitter } from '../wire/frames.js';
 import { LinkClock } from './clock.js';
 
-/** A batch of this size is sent without waiting for further frames. It is also the largest WebSocket message. */
+/** A batch of this size is sent without waiting for further frames. Twice this is the largest WebSocket message. */
 const BATCH_BYTES = 64 << 10;
 
 /** Two full data frames of a call fit into a buffer with their headers, so that neither leaves half of it unused. */
@@ -45,6 +45,15 @@ export class Link {
 
   /** The program was frozen, and the node has not answered since. */
   isDoubted = false;
+
+  /** The node is on this host, so frames and WebSocket messages may be large. */
+  isFast = false;
+
+  /** The largest window that the node allows a call, once it has said so. */
+  maxWindow = 0;
+
+  /** The open calls whose windows have been widened. */
+  wideCalls = 0;
 
   readonly clock = new LinkClock((timing) => {
     this.send({ type: 'Timing', timing });
@@ -179,9 +188,8 @@ export class Link {
 
     this.batches++;
     this.#sent += bytes.length;
-    for (let at = 0; at < bytes.length; at += 2 * BATCH_BYTES) {
-      this.#socket.send(bytes.subarray(at, at + 2 * BATCH_BYTES));
-    }
+    const longest = this.isFast ? bytes.length : 2 * BATCH_BYTES;
+    for (let at = 0; at < bytes.length; at += longest) this.#socket.send(bytes.subarray(at, at + longest));
     this.#buffered = this.#socket.bufferedAmount;
   }
 }

@@ -50,6 +50,9 @@ export const RELEASE_030 = 1n << 56n;
 /** The feature of a client that reads arrays. For other clients, the node converts them to JSON. */
 export const READS_ARRAYS = 1n << 37n;
 
+/** The feature of a client on a fast link, which exchanges large data frames with its node. */
+export const LARGE_PARTS = 1n << 38n;
+
 /** The further features of a client that has a password or a token. */
 export const LOGIN_FEATURES = (1n << 5n) | (1n << 28n);
 

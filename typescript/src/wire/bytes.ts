@@ -95,9 +95,9 @@ export class Writer {
     const taken = this.#buffer.subarray(this.#start, this.#end);
     this.#start = this.#end;
 
-    // One large message must not leave a large buffer behind.
+    // One large message must not leave a large buffer behind. The head of the next one needs no whole slab either.
     if (this.#buffer.length > 8 * SLAB_BYTES) {
-      this.#buffer = EMPTY;
+      this.#buffer = new Uint8Array(1024);
       this.#start = this.#end = 0;
     }
     return taken;

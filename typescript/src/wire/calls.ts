@@ -6,6 +6,9 @@ import { beginFrame, CALL, endFrame } from './frames.js';
 /** The most body bytes in one frame. */
 export const MAX_CHUNK = 64 << 10;
 
+/** The most body bytes of a data frame on a fast link. */
+export const MAX_LARGE_CHUNK = 512 << 10;
+
 /** The bytes of data frames that a caller may send before its first credit. */
 export const INITIAL_WINDOW = 64 << 10;
 

@@ -103,14 +103,16 @@ pub enum Body<'a> {
 }
 
 impl Body<'_> {
-    fn as_slice(&self) -> &[u8] {
+    /// The bytes.
+    pub fn as_slice(&self) -> &[u8] {
         match self {
             Self::Lent(bytes) => bytes,
             Self::Shared(bytes) => bytes,
         }
     }
 
-    fn into_bytes(self) -> Bytes {
+    /// Copies a body that is only lent.
+    pub fn into_bytes(self) -> Bytes {
         match self {
             Self::Lent(bytes) => Bytes::copy_from_slice(bytes),
             Self::Shared(bytes) => bytes,

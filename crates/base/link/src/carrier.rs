@@ -11,6 +11,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
 use crate::no_sigpipe;
+use crate::read_ahead::ReadAhead;
 
 thread_local! {
     static HAS_READ: Cell<bool> = const { Cell::new(false) };
@@ -44,6 +45,8 @@ pub fn byte_stream(socket: TcpStream) -> Box<dyn ByteStream> {
 #[derive(Debug)]
 pub(crate) enum Carrier {
     Tcp(TcpStream),
+    /// See [`Carrier::read_ahead`].
+    BufferedTcp(TcpStream, ReadAhead),
     /// A stream of another protocol, and the task that has last read it.
     Nested(Box<dyn ByteStream>, Waker),
     Aborted,
@@ -54,8 +57,16 @@ impl Carrier {
         Self::Nested(Box::new(stream), Waker::noop().clone())
     }
 
+    /// Makes a busy socket be read in larger pieces than rustls asks for.
+    pub(crate) fn read_ahead(self) -> Self {
+        match self {
+            Self::Tcp(socket) => Self::BufferedTcp(socket, ReadAhead::default()),
+            other => other,
+        }
+    }
+
     pub(crate) const fn socket(&self) -> Option<&TcpStream> {
-        if let Self::Tcp(socket) = self { Some(socket) } else { None }
+        if let Self::Tcp(socket) | Self::BufferedTcp(socket, _) = self { Some(socket) } else { None }
     }
 
     /// Closes both directions, and wakes the reader.
@@ -69,7 +80,7 @@ impl Carrier {
 
     fn stream(&mut self) -> io::Result<Pin<&mut dyn ByteStream>> {
         let stream: &mut dyn ByteStream = match self {
-            Self::Tcp(socket) => socket,
+            Self::Tcp(socket) | Self::BufferedTcp(socket, _) => socket,
             Self::Nested(stream, _) => &mut **stream,
             Self::Aborted => return Err(io::ErrorKind::ConnectionAborted.into()),
         };
@@ -84,7 +95,10 @@ impl AsyncRead for Carrier {
         }
 
         let before = room.filled().len();
-        let read = self.get_mut().stream()?.poll_read(cx, room);
+        let read = match self.get_mut() {
+            Self::BufferedTcp(socket, ahead) => ahead.poll_read(socket, cx, room),
+            other => other.stream()?.poll_read(cx, room),
+        };
         if room.filled().len() > before {
             HAS_READ.set(true);
         }
@@ -103,7 +117,7 @@ impl AsyncWrite for Carrier {
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         match self.get_mut() {
-            Self::Tcp(socket) => no_sigpipe::poll_send(socket, cx, parts),
+            Self::Tcp(socket) | Self::BufferedTcp(socket, _) => no_sigpipe::poll_send(socket, cx, parts),
             nested => nested.stream()?.poll_write_vectored(cx, parts),
         }
     }
@@ -118,7 +132,7 @@ impl AsyncWrite for Carrier {
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self.get_mut() {
-            Self::Tcp(socket) => Pin::new(socket).poll_shutdown(cx),
+            Self::Tcp(socket) | Self::BufferedTcp(socket, _) => Pin::new(socket).poll_shutdown(cx),
             // TLS has marked the end already. A proxy that saw a WebSocket close would end the other direction too.
             nested => nested.stream()?.poll_flush(cx),
         }

@@ -1,8 +1,10 @@
 //! Splits received bytes into frames.
 
 use bytes::buf::Limit;
-use bytes::{BufMut, Bytes};
-use sinew_wire::{DecodeError, Frame, FrameHeader, FrameKind, FrameLimits, HEADER_LEN};
+use bytes::{BufMut, Bytes, BytesMut};
+use sinew_wire::{DecodeError, Frame, FrameHeader, FrameKind, FrameLimits, HEADER_LEN, deliver};
+
+use crate::pipe::PipeReader;
 
 /// Initial buffer size: enough for control frames, and small enough for ten thousand idle clients.
 const INITIAL_SIZE: usize = 4 << 10;
@@ -10,7 +12,8 @@ const INITIAL_SIZE: usize = 4 << 10;
 /// Received bytes that have not been returned as frames yet.
 ///
 /// Frames share one reusable buffer, which grows under load to `ceiling`. A *large* frame, of more than half of that,
-/// gets an allocation of its own, which its receiver can keep without a copy.
+/// gets an allocation of its own, which its receiver can keep without a copy. Within a process, that is the
+/// sender's allocation.
 ///
 /// Memory follows the bytes that have arrived, never a header's announcement alone.
 #[derive(Debug)]
@@ -20,14 +23,16 @@ pub(crate) struct FrameBuffer {
     end: usize,
     ceiling: usize,
     pub(crate) limits: FrameLimits,
+    pub(crate) allows_split: bool,
     /// The last read filled the buffer, so more data was probably available.
     was_full: bool,
     /// While there is one, the shared buffer is empty.
     large: Option<LargeFrame>,
     /// The body of the large frame that was returned last.
     lent: Bytes,
-    /// The length of the previous frame's body if that was large, else 0.
-    previous_large: usize,
+    was_large: bool,
+    /// The longest large body since the link was last idle.
+    longest: usize,
 }
 
 #[derive(Debug)]
@@ -36,6 +41,8 @@ struct LargeFrame {
     len: usize,
     /// As much as has arrived.
     body: Vec<u8>,
+    /// The rest, if it was taken over from the sender. `body` is then empty, or the head of a split frame.
+    taken: Bytes,
 }
 
 /// Free space to read into, never empty.
@@ -53,16 +60,18 @@ impl FrameBuffer {
             end: 0,
             ceiling: ceiling.max(INITIAL_SIZE),
             limits,
+            allows_split: false,
             was_full: false,
             large: None,
             lent: Bytes::new(),
-            previous_large: 0,
+            was_large: false,
+            longest: 0,
         }
     }
 
     /// Number of buffered bytes.
     pub(crate) fn len(&self) -> usize {
-        self.large.as_ref().map_or(self.end - self.start, |large| HEADER_LEN + large.body.len())
+        self.large.as_ref().map_or(self.end - self.start, |large| HEADER_LEN + large.arrived())
     }
 
     /// The header of the first frame in the shared buffer, if it has arrived.
@@ -77,7 +86,7 @@ impl FrameBuffer {
 
     pub(crate) fn has_frame(&self) -> Result<bool, DecodeError> {
         match &self.large {
-            Some(large) => Ok(large.body.len() == large.len),
+            Some(large) => Ok(large.arrived() == large.len),
             None => Ok(self.front()?.is_some_and(|header| self.is_complete(header))),
         }
     }
@@ -99,28 +108,61 @@ impl FrameBuffer {
         }
         let body = self.start + HEADER_LEN;
         self.start = body + header.len;
-        self.previous_large = 0;
-        Ok(Some(Frame { kind: header.kind, body: &self.bytes[body..self.start], allocation: None }))
+        self.was_large = false;
+        Ok(Some(Frame { kind: header.kind, body: &self.bytes[body..self.start], allocation: None, is_split: false }))
     }
 
     fn next_large_frame(&mut self) -> Option<Frame<'_>> {
         if !self.lent.is_empty() {
             self.lent = Bytes::new();
         }
-        let LargeFrame { kind, len, body } = self.large.take_if(|large| large.body.len() == large.len)?;
-        (self.lent, self.previous_large) = (body.into(), len);
-        Some(Frame { kind, body: &self.lent, allocation: Some(&self.lent) })
+        let LargeFrame { kind, len, body, taken } = self.large.take_if(|large| large.arrived() == large.len)?;
+        (self.was_large, self.longest) = (true, self.longest.max(len));
+
+        let is_split = !taken.is_empty() && !body.is_empty();
+        if is_split {
+            // The shared buffer is empty, so the head can stay there until the next read.
+            self.bytes.resize(self.bytes.len().max(body.len()), 0);
+            self.bytes[..body.len()].copy_from_slice(&body);
+            self.lent = taken;
+            return Some(Frame { kind, body: &self.bytes[..body.len()], allocation: Some(&self.lent), is_split });
+        }
+        self.lent = if taken.is_empty() { body.into() } else { taken };
+        Some(Frame { kind, body: &self.lent, allocation: Some(&self.lent), is_split })
+    }
+
+    /// The header of the first frame in the shared buffer, if that frame is large.
+    fn large_front(&self) -> Option<FrameHeader> {
+        self.front().ok()?.filter(|header| header.len > self.ceiling / 2)
+    }
+
+    /// Completes a large frame without a copy, if the writer's chunk is the whole frame, or the entries of a deliver frame.
+    /// Returns how many bytes that adds. Call it only when no complete frame is buffered.
+    pub(crate) fn take_over(&mut self, pipe: &PipeReader) -> Option<usize> {
+        let FrameHeader { kind, len } = self.large_front()?;
+        let arrived = &self.bytes[self.start + HEADER_LEN..self.end];
+        let missing = len - arrived.len();
+
+        let may_split = self.allows_split && kind == FrameKind::Deliver;
+        let chunk = pipe.take_chunk(missing, |chunk| match len.checked_sub(chunk.len()) {
+            Some(head) => may_split && arrived.get(..head).is_some_and(deliver::is_head),
+            None => chunk.len() == HEADER_LEN + len && fills_allocation(chunk),
+        })?;
+
+        let body = arrived[..len.saturating_sub(chunk.len())].to_vec();
+        let taken = chunk.slice(chunk.len().saturating_sub(len)..);
+        self.large = Some(LargeFrame { kind, len, body, taken });
+        (self.start, self.end) = (0, 0);
+        Some(missing)
     }
 
     /// Call it only when no complete frame is buffered.
     pub(crate) fn room(&mut self) -> Room<'_> {
-        if let Ok(Some(FrameHeader { kind, len })) = self.front()
-            && len > self.ceiling / 2
-        {
+        if let Some(FrameHeader { kind, len }) = self.large_front() {
             let arrived = &self.bytes[self.start + HEADER_LEN..self.end];
-            let mut body = Vec::with_capacity(capacity_for(len, arrived.len().max(self.previous_large)));
+            let mut body = Vec::with_capacity(capacity_for(len, arrived.len().max(self.longest)));
             body.extend_from_slice(arrived);
-            self.large = Some(LargeFrame { kind, len, body });
+            self.large = Some(LargeFrame { kind, len, body, taken: Bytes::new() });
             (self.start, self.end) = (0, 0);
         }
         match self.large {
@@ -141,7 +183,7 @@ impl FrameBuffer {
             self.bytes.resize((size * 2).clamp(INITIAL_SIZE, self.ceiling), 0);
         }
         // A large frame is often followed by another, of which only what is read here has to be copied.
-        let until = if self.previous_large > 0 && self.end == 0 { INITIAL_SIZE } else { self.bytes.len() };
+        let until = if self.was_large && self.end == 0 { INITIAL_SIZE } else { self.bytes.len() };
         &mut self.bytes[self.end..until]
     }
 
@@ -160,11 +202,15 @@ impl FrameBuffer {
             self.bytes = Vec::new();
             (self.start, self.end) = (0, 0);
         }
-        (self.was_full, self.lent, self.previous_large) = (false, Bytes::new(), 0);
+        (self.was_full, self.lent, self.was_large, self.longest) = (false, Bytes::new(), false, 0);
     }
 }
 
 impl LargeFrame {
+    const fn arrived(&self) -> usize {
+        self.body.len() + self.taken.len()
+    }
+
     fn room(&mut self) -> Limit<&mut Vec<u8>> {
         let arrived = self.body.len();
         if arrived == self.body.capacity() {
@@ -175,14 +221,21 @@ impl LargeFrame {
     }
 }
 
-/// The capacity for a body of `len` bytes, from a peer that has just sent `sent` bytes.
+/// Whether keeping the chunk pins little more than its length, which is what queues count.
+fn fills_allocation(chunk: &mut Bytes) -> bool {
+    let unique = std::mem::take(chunk).try_into_mut();
+    let fills = unique.as_ref().is_ok_and(|unique| unique.capacity() - unique.len() <= unique.len() / 8);
+    *chunk = unique.map_or_else(|shared| shared, BytesMut::freeze);
+    fills
+}
+
+/// The capacity for a body of `len` bytes, from a peer that has lately sent `sent` bytes.
 fn capacity_for(len: usize, sent: usize) -> usize {
     len.min((2 * sent).max(INITIAL_SIZE))
 }
 
 #[cfg(test)]
 mod tests {
-    use bytes::BytesMut;
     use proptest::prelude::*;
 
     use super::*;

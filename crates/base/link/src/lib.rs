@@ -62,6 +62,7 @@ mod quic;
 #[cfg(unix)]
 mod quic_socket;
 mod race;
+mod read_ahead;
 mod reader;
 mod resolver;
 mod server_tls;

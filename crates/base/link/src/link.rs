@@ -6,7 +6,7 @@ use sinew_wire::round_trip::patience;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::memory::Pipe;
-use crate::over::Sink;
+use crate::over::{Sink, Source};
 use crate::reader::{LinkReader, ReadStream};
 use crate::signs::Counts;
 use crate::writer::{LinkWriter, WriteStream};
@@ -49,7 +49,7 @@ impl Link {
 
     pub(crate) fn memory(pipe: Pipe, config: &LinkConfig) -> Self {
         let (read, write) = pipe.stream.split();
-        let (reader, writer) = over::split(Box::new(read), Sink::Pipe(write));
+        let (reader, writer) = over::split(Source::Pipe(read), Sink::Pipe(write));
         let remote = memory::REMOTE.to_owned();
         Self::new(pipe.peer, Transport::Memory, remote, ReadStream::Over(reader), WriteStream::Over(writer), config)
     }
@@ -66,7 +66,7 @@ impl Link {
         write: impl AsyncWrite + Send + Unpin + 'static,
         config: &LinkConfig,
     ) -> Self {
-        let (reader, writer) = over::split(Box::new(read), Sink::Stream(Box::new(write)));
+        let (reader, writer) = over::split(Source::Stream(Box::new(read)), Sink::Stream(Box::new(write)));
         Self::new(peer, transport, remote, ReadStream::Over(reader), WriteStream::Over(writer), config)
     }
 

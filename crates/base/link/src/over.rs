@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 
 use crate::LinkError;
-use crate::pipe::PipeWriter;
+use crate::pipe::{PipeReader, PipeWriter};
 use crate::tcp::write_chunks;
 
 /// Maximum slices per vectored write.
@@ -18,13 +18,18 @@ const SLICES: usize = 32;
 
 /// The read half of a caller's byte stream.
 pub(crate) struct OverReader {
-    stream: Box<dyn AsyncRead + Send + Unpin>,
+    source: Source,
     aborted: Arc<Aborted>,
 }
 
 pub(crate) struct OverWriter {
     sink: Sink,
     aborted: Arc<Aborted>,
+}
+
+pub(crate) enum Source {
+    Stream(Box<dyn AsyncRead + Send + Unpin>),
+    Pipe(PipeReader),
 }
 
 pub(crate) enum Sink {
@@ -39,18 +44,26 @@ struct Aborted {
     reader: Mutex<Option<Waker>>,
 }
 
-pub(crate) fn split(read: Box<dyn AsyncRead + Send + Unpin>, sink: Sink) -> (OverReader, OverWriter) {
+pub(crate) fn split(source: Source, sink: Sink) -> (OverReader, OverWriter) {
     let aborted = Arc::<Aborted>::default();
-    (OverReader { stream: read, aborted: Arc::clone(&aborted) }, OverWriter { sink, aborted })
+    (OverReader { source, aborted: Arc::clone(&aborted) }, OverWriter { sink, aborted })
 }
 
 impl OverReader {
+    pub(crate) const fn pipe(&self) -> Option<&PipeReader> {
+        if let Source::Pipe(pipe) = &self.source { Some(pipe) } else { None }
+    }
+
     /// Returns 0 at the end of the stream.
     pub(crate) fn poll_read(&mut self, cx: &mut Context<'_>, room: &mut ReadBuf<'_>) -> Poll<Result<(), LinkError>> {
         if self.aborted.is_set.load(Ordering::Acquire) {
             return Poll::Ready(Err(LinkError::ClosedHere));
         }
-        match Pin::new(&mut self.stream).poll_read(cx, room) {
+        let read = match &mut self.source {
+            Source::Stream(stream) => Pin::new(stream).poll_read(cx, room),
+            Source::Pipe(pipe) => Pin::new(pipe).poll_read(cx, room),
+        };
+        match read {
             Poll::Pending => {
                 *self.aborted.reader.lock() = Some(cx.waker().clone());
                 // The writer may have aborted before the waker was stored.
@@ -65,6 +78,10 @@ impl OverReader {
 }
 
 impl OverWriter {
+    pub(crate) const fn is_pipe(&self) -> bool {
+        matches!(self.sink, Sink::Pipe(_))
+    }
+
     pub(crate) async fn send(&mut self, chunks: &mut [Bytes]) -> Result<(), LinkError> {
         let stream = match &mut self.sink {
             Sink::Stream(stream) => stream,

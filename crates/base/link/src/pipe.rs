@@ -1,7 +1,7 @@
 //! The bytes of a link within this process.
 //!
 //! Like a socket, each direction buffers a little, and a larger write waits for the reader. But the reader then copies
-//! straight from the writer's chunks, so a large message is copied once and not twice.
+//! straight from the writer's chunks, or takes a whole chunk over without a copy.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -30,6 +30,9 @@ struct Direction {
     buffer: BytesMut,
     /// The chunks of a write that waits. They follow the buffer.
     lent: VecDeque<Bytes>,
+    /// How much of the first chunk has been read.
+    offset: usize,
+    /// The unread bytes of `lent`.
     lent_bytes: usize,
     is_closed: bool,
     reader: Option<Waker>,
@@ -78,11 +81,14 @@ impl Direction {
         take(&mut self.buffer, room);
 
         while room.remaining() > 0
-            && let Some(chunk) = self.lent.front_mut()
+            && let Some(chunk) = self.lent.front()
         {
-            self.lent_bytes -= take(chunk, room);
-            if chunk.is_empty() {
+            let len = take(&mut &chunk[self.offset..], room);
+            self.lent_bytes -= len;
+            self.offset += len;
+            if self.offset == chunk.len() {
                 self.lent.pop_front();
+                self.offset = 0;
             }
         }
         before - room.remaining()
@@ -92,7 +98,9 @@ impl Direction {
     fn buffer_rest(&mut self) -> bool {
         let fits = self.buffer.len() + self.lent_bytes <= BUFFER;
         if fits {
-            self.lent.drain(..).for_each(|chunk| self.buffer.extend_from_slice(&chunk));
+            for chunk in self.lent.drain(..) {
+                self.buffer.extend_from_slice(&chunk[std::mem::take(&mut self.offset)..]);
+            }
             self.lent_bytes = 0;
         }
         fits
@@ -104,6 +112,27 @@ fn take(bytes: &mut impl Buf, room: &mut ReadBuf<'_>) -> usize {
     room.put_slice(&bytes.chunk()[..len]);
     bytes.advance(len);
     len
+}
+
+impl PipeReader {
+    /// Takes the chunk that is being read, including the part that has been read, if exactly `unread` bytes of it are
+    /// left and it `is_wanted`.
+    pub(crate) fn take_chunk(&self, unread: usize, is_wanted: impl FnOnce(&mut Bytes) -> bool) -> Option<Bytes> {
+        let mut incoming = self.0.incoming.lock();
+        let Direction { buffer, lent, offset, .. } = &mut *incoming;
+        let first = lent.front_mut().filter(|chunk| buffer.is_empty() && chunk.len() - *offset == unread)?;
+        if !is_wanted(first) {
+            return None;
+        }
+
+        let chunk = lent.pop_front();
+        incoming.offset = 0;
+        incoming.lent_bytes -= unread;
+        let writer = incoming.writer.take();
+        drop(incoming);
+        writer.into_iter().for_each(Waker::wake);
+        chunk
+    }
 }
 
 impl AsyncRead for PipeReader {

@@ -120,6 +120,12 @@ impl LinkReader {
                 Some(Err(error)) => return Err(error),
                 None => {}
             }
+            if let ReadStream::Over(stream) = &self.stream
+                && let Some(count) = stream.pipe().and_then(|pipe| self.buffer.take_over(pipe))
+            {
+                self.counts.read(count);
+                continue;
+            }
             self.counts.set_arriving(self.buffer.stream_id());
 
             let stream = &mut self.stream;
@@ -148,6 +154,11 @@ impl LinkReader {
     /// Replaces the limits of [`LinkConfig::frame_limits`], once the greeting has shown what the peer may send.
     pub const fn set_frame_limits(&mut self, limits: FrameLimits) {
         self.buffer.limits = limits;
+    }
+
+    /// Allows [split](Frame::is_split) frames, with which a large message from this process is not copied.
+    pub const fn allow_split_frames(&mut self) {
+        self.buffer.allows_split = true;
     }
 
     /// A probe that detects the death of a QUIC peer. `None` for other transports, where the kernel reports it.

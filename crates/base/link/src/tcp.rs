@@ -76,16 +76,16 @@ pub(crate) async fn connect(
     config.enable_sni = name.is_ok();
     let name = name.or_else(|_| ServerName::try_from(SERVER_NAME)).expect("the constant is a name");
 
-    let connecting =
-        TlsConnector::from(Arc::new(config)).connect_with(name, stream, |tls| tls.set_buffer_limit(Some(TLS_BUFFER)));
+    let connecting = TlsConnector::from(Arc::new(config))
+        .connect_with(name, stream.read_ahead(), |tls| tls.set_buffer_limit(Some(TLS_BUFFER)));
     let begun = Instant::now();
     established(connecting.await.map_err(handshake_error)?.into(), begun)
 }
 
 pub(crate) async fn accept(stream: Carrier, config: &Arc<rustls::ServerConfig>) -> Result<Established, LinkError> {
     stream.socket().map_or(Ok(()), set_options)?;
-    let accepting =
-        TlsAcceptor::from(Arc::clone(config)).accept_with(stream, |tls| tls.set_buffer_limit(Some(TLS_BUFFER)));
+    let accepting = TlsAcceptor::from(Arc::clone(config))
+        .accept_with(stream.read_ahead(), |tls| tls.set_buffer_limit(Some(TLS_BUFFER)));
     let begun = Instant::now();
     established(accepting.await.map_err(handshake_error)?.into(), begun)
 }

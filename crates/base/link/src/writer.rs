@@ -56,6 +56,12 @@ impl LinkWriter {
         self.meter.as_ref()?.turn()
     }
 
+    /// Whether the reader is in this process. It then takes a chunk over that is one large frame, unless the chunk is
+    /// shared.
+    pub const fn is_in_process(&self) -> bool {
+        matches!(&self.stream, WriteStream::Over(stream) if stream.is_pipe())
+    }
+
     /// Writes all chunks in their order, and leaves the vector empty, with its capacity.
     ///
     /// Waits while the peer or the network applies backpressure. On return the transport has the bytes, but the peer

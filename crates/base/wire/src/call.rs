@@ -58,8 +58,12 @@ pub const DATA_LEN: usize = 12;
 /// Longest key of a sticky call, in bytes.
 pub const MAX_KEY: usize = 256;
 
-/// Maximum body bytes that a sender puts into one data frame. Receivers enforce only [`crate::FrameLimits::call`].
+/// Body bytes of one frame that every peer accepts. Receivers enforce only [`crate::FrameLimits::call`].
 pub const MAX_CHUNK: usize = 64 << 10;
+
+/// Maximum body bytes of a data frame between nodes with [`crate::Features::RELEASE_0_3_0`], and from or to a client with
+/// [`crate::Features::LARGE_PARTS`]. A node splits such a frame for any other peer, and for a thin link.
+pub const MAX_LARGE_CHUNK: usize = 512 << 10;
 
 /// Bytes of data frames that a caller may send before the first credit.
 pub const INITIAL_WINDOW: u32 = 64 << 10;
@@ -142,6 +146,12 @@ impl DataFlags {
     #[must_use]
     pub fn marked(self, mark: Option<Mark>) -> Self {
         Self(self.0 & (Self::MARK_0.0 - 1) | mark.map_or(0, |mark| (mark as u8) << Self::MARK_SHIFT))
+    }
+
+    /// The flags for each piece but the last, if a frame with these flags is split.
+    #[must_use]
+    pub fn unfinished(self) -> Self {
+        self.without(Self::END_ITEM).without(Self::END)
     }
 
     /// These flags as a peer with these features may get them.

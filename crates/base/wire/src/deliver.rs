@@ -9,7 +9,7 @@ use bytes::{BufMut, BytesMut};
 
 use crate::bits::flags;
 use crate::cursor::Cursor;
-use crate::{DecodeError, FrameHeader, FrameKind, HEADER_LEN, PeerId};
+use crate::{DecodeError, Frame, FrameHeader, FrameKind, HEADER_LEN, PeerId};
 
 /// Bytes of the fixed part of the body.
 pub const FIXED_LEN: usize = 72;
@@ -51,9 +51,23 @@ pub struct DeliverHeader<'a> {
     pub publisher: PeerId,
 }
 
+/// Whether these first bytes of a body end exactly where its entries begin.
+pub fn is_head(start: &[u8]) -> bool {
+    matches!(*start, [_, _, low, high, ..] if start.len() == FIXED_LEN + usize::from(u16::from_le_bytes([low, high])))
+}
+
 impl<'a> DeliverHeader<'a> {
     /// Splits a body into header and entries (packed, if the flag says so), which still have to be validated.
     pub fn decode(body: &'a [u8]) -> Result<(Self, &'a [u8]), DecodeError> {
+        Self::decode_parts(body, None)
+    }
+
+    /// As [`DeliverHeader::decode`], for a frame that may be [split](Frame::is_split).
+    pub fn decode_frame(frame: &Frame<'a>) -> Result<(Self, &'a [u8]), DecodeError> {
+        Self::decode_parts(frame.body, frame.allocation.filter(|_| frame.is_split).map(|entries| &entries[..]))
+    }
+
+    fn decode_parts(body: &'a [u8], entries: Option<&'a [u8]>) -> Result<(Self, &'a [u8]), DecodeError> {
         let mut cursor = Cursor::new(body, "deliver header");
         let flags = Flags::decode(cursor.u8()?, "deliver flags")?;
         if cursor.u8()? != 0 {
@@ -68,7 +82,7 @@ impl<'a> DeliverHeader<'a> {
         let instance = cursor.u64()?;
         let publisher = PeerId::from_public_key(cursor.array()?);
         let topic = cursor.str(usize::from(topic_len), "topic")?;
-        let entries = cursor.rest();
+        let entries = entries.unwrap_or(cursor.rest());
         if !flags.contains(Flags::PACKED) && entries.len() != entries_len as usize {
             return Err(DecodeError::invalid("entries length", "is not what the frame holds"));
         }

@@ -102,6 +102,10 @@ impl Features {
     /// reads them if it has [`Features::RELEASE_0_3_0`].
     pub const ARRAYS: Self = Self(1 << 37);
 
+    /// The client and its node exchange data frames of [`crate::call::MAX_LARGE_CHUNK`]. Not among [`Features::OURS`]:
+    /// the client asks for it, because a node cannot tell whether a WebSocket is a thin link.
+    pub const LARGE_PARTS: Self = Self(1 << 38);
+
     /// Features that every supported node has, so this release does not test them. Older clients do.
     const COMMON: Self = Self(0x2834_680a_e91f_b800);
 

@@ -74,6 +74,9 @@ pub struct Frame<'a> {
     pub body: &'a [u8],
     /// The allocation that holds the body, if this frame has one to itself.
     pub allocation: Option<&'a Bytes>,
+    /// `body` is only the head of a deliver frame, and `allocation` has its entries. A reader gets such a frame only if
+    /// it has asked for that.
+    pub is_split: bool,
 }
 
 impl Frame<'_> {
@@ -81,10 +84,14 @@ impl Frame<'_> {
     /// queues count a part's length, so it must not pin much more.
     #[inline]
     pub fn keep(&self, part: &[u8]) -> Bytes {
-        match self.allocation {
-            Some(whole) if part.len() >= whole.len() - whole.len() / 8 => whole.slice_ref(part),
-            _ => Bytes::copy_from_slice(part),
-        }
+        self.share(part).unwrap_or_else(|| Bytes::copy_from_slice(part))
+    }
+
+    /// As [`Frame::keep`], but `None` in place of a copy.
+    #[inline]
+    pub fn share(&self, part: &[u8]) -> Option<Bytes> {
+        let whole = self.allocation.filter(|whole| part.len() >= whole.len() - whole.len() / 8)?;
+        Some(whole.slice_ref(part))
     }
 }
 

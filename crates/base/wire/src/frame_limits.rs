@@ -31,7 +31,7 @@ impl FrameLimits {
         let largest = if one > MAX_RUN_BYTES { one } else { MAX_RUN_BYTES };
         // A call is sent in parts, so its frames need not grow with large messages.
         let part = match max_payload {
-            ..call::MAX_CHUNK => call::MAX_CHUNK,
+            ..call::MAX_LARGE_CHUNK => call::MAX_LARGE_CHUNK,
             MAX_PAYLOAD.. => MAX_PAYLOAD,
             between => between,
         };

@@ -273,7 +273,7 @@ impl CallBuilder {
     }
 
     /// Fixes how many bytes of answers may be in transit or unread, from 4 KiB to 1 MiB. By default the window starts
-    /// at 256 KiB and grows while the application keeps up, as far as the node's `limits.call_window` allows.
+    /// at 256 KiB and grows for large items and while the application keeps up, as far as the node's `limits.call_window` allows.
     pub const fn window(mut self, bytes: u32) -> Self {
         self.options.window = Some(match bytes {
             0..MIN_WINDOW => MIN_WINDOW,

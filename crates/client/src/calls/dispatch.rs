@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use sinew_connection::Body;
 use sinew_wire::call::{Answering, CallFrame, Data, DataFlags, Reply, Status, encode_cancel};
-use sinew_wire::{Limit, Refusal, encode_control};
+use sinew_wire::{Frame, Limit, Refusal, encode_control};
 use tokio::time::Instant;
 
 use crate::calls::slots::{CallSlots, STREAMS_PER_CALL};
@@ -14,14 +15,19 @@ use crate::clock::DEADLINE_GRACE;
 use crate::state::{LinkPhase, Shared, State};
 
 impl Shared {
-    /// Handles a call frame. The error describes a protocol violation.
-    pub(crate) fn on_call_frame(self: &Arc<Self>, link: u64, frame: &CallFrame<'_>) -> Result<(), String> {
+    /// Handles a call frame that was decoded from `raw`. The error describes a protocol violation.
+    pub(crate) fn on_call_frame(
+        self: &Arc<Self>,
+        link: u64,
+        frame: &CallFrame<'_>,
+        raw: &Frame<'_>,
+    ) -> Result<(), String> {
         match frame {
             CallFrame::Request(request) => self.on_request(link, request)?,
             CallFrame::Reply(reply) => self.on_reply(*reply),
             CallFrame::Data(data) if data.flags.contains(DataFlags::ACCEPTED) => self.on_accepted(data.call),
             CallFrame::Data(data) if data.flags == DataFlags::AGAIN => self.send_again(link, data.call),
-            CallFrame::Data(data) => self.data(data)?,
+            CallFrame::Data(data) => self.data(data, raw)?,
             CallFrame::Credit { call, caller: true, bytes } => {
                 if let Some(pipe) = self.served(*call) {
                     pipe.grant(*bytes);
@@ -117,11 +123,12 @@ impl Shared {
         }
     }
 
-    fn data(&self, data: &Data<'_>) -> Result<(), String> {
+    fn data(&self, data: &Data<'_>, raw: &Frame<'_>) -> Result<(), String> {
+        let body = raw.share(data.body).map_or(Body::Lent(data.body), Body::Shared);
         let received = if data.flags.contains(DataFlags::CALLER) {
-            self.served(data.call).map(|pipe| pipe.receive(data.body, data.flags))
+            self.served(data.call).map(|pipe| pipe.receive(body, data.flags))
         } else {
-            self.called(data.call).map(|pipe| pipe.receive(data.body, data.flags))
+            self.called(data.call).map(|pipe| pipe.receive(body, data.flags))
         };
         received.unwrap_or(Ok(())).map_err(|overrun| format!("window of a call exceeded: {overrun}"))
     }

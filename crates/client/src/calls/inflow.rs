@@ -1,10 +1,10 @@
 use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
-use sinew_connection::clock;
+use sinew_connection::{Body, clock};
 use sinew_core::Overrun;
 use sinew_wire::Mark;
-use sinew_wire::call::DataFlags;
+use sinew_wire::call::{DataFlags, MAX_CHUNK};
 
 use crate::calls::window::CallWindow;
 
@@ -52,10 +52,11 @@ impl Inflow {
         Self { parts: VecDeque::new(), block: BytesMut::new(), window, mark_changes: 0 }
     }
 
-    /// Keeps a copy of a part. Fails, and keeps nothing, when the peer had no credit for it.
-    pub(crate) fn receive(&mut self, bytes: &[u8], flags: DataFlags) -> Result<(), Overrun> {
+    /// Keeps a part. Fails, and keeps nothing, when the peer had no credit for it.
+    pub(crate) fn receive(&mut self, body: Body<'_>, flags: DataFlags) -> Result<(), Overrun> {
+        let bytes = body.as_slice();
         self.window.receive(bytes.len())?;
-        let ends_item = flags.contains(DataFlags::END_ITEM);
+        let ends_item = flags.contains(DataFlags::END_ITEM) || (flags.contains(DataFlags::END) && !bytes.is_empty());
         if self.is_overfull() || (bytes.is_empty() && !ends_item) {
             return Ok(());
         }
@@ -69,7 +70,11 @@ impl Inflow {
             self.mark_changes += 1;
         }
 
-        let bytes = if bytes.is_empty() { Bytes::new() } else { self.copy(bytes) };
+        let bytes = match body {
+            Body::Lent([]) => Bytes::new(),
+            Body::Lent(bytes) => self.copy(bytes),
+            Body::Shared(bytes) => bytes,
+        };
         self.parts.push_back(Part { bytes, ends_item, mark, times: 1 });
         Ok(())
     }
@@ -100,6 +105,10 @@ impl Inflow {
         }
         // The part fitted the window, so its length fits a `u32`.
         let credit = self.window.consume(bytes.len() as u32, clock::now);
+
+        // Thin links split data frames, so a full frame of a still larger value has crossed only fast links.
+        let is_fast = bytes.len() + usize::from(!ends_item) > MAX_CHUNK;
+        let credit = credit.map(|credit| credit + if is_fast { self.window.open_wide(clock::now()) } else { 0 });
         Some(Taken { bytes, ends_item, mark, credit })
     }
 
@@ -124,19 +133,43 @@ mod tests {
     #[test]
     fn the_window_holds() {
         let mut inflow = Inflow::new(CallWindow::fixed(100_000));
-        assert_eq!(inflow.receive(&[0; 100_000], DataFlags::END_ITEM), Ok(()));
-        assert!(inflow.receive(&[0], DataFlags::END_ITEM).is_err());
-        assert_eq!(inflow.receive(&[], DataFlags::END_ITEM), Ok(()));
+        assert_eq!(inflow.receive(Body::Lent(&[0; 100_000]), DataFlags::END_ITEM), Ok(()));
+        assert!(inflow.receive(Body::Lent(&[0]), DataFlags::END_ITEM).is_err());
+        assert_eq!(inflow.receive(Body::Lent(&[]), DataFlags::END_ITEM), Ok(()));
         assert_eq!(inflow.take().and_then(|taken| taken.credit), Some(100_000));
-        assert_eq!(inflow.receive(&[0; 100_000], DataFlags::END_ITEM), Ok(()));
+        assert_eq!(inflow.receive(Body::Lent(&[0; 100_000]), DataFlags::END_ITEM), Ok(()));
+    }
+
+    #[test]
+    fn only_a_large_value_in_whole_frames_opens_the_window_at_once() {
+        const START: u32 = 256 << 10;
+        let limits = std::sync::Arc::default();
+        let increase = |len: usize, flags, allowed| {
+            let mut inflow = Inflow::new(CallWindow::growing(START, allowed, &limits));
+            let part = Bytes::from(vec![0; len]);
+            assert_eq!(inflow.receive(Body::Shared(part.clone()), flags), Ok(()));
+
+            let taken = inflow.take().expect("has a part");
+            assert_eq!(taken.bytes.as_ptr(), part.as_ptr(), "it is not copied");
+            (taken.credit.expect("is due") - len as u32, inflow)
+        };
+
+        assert_eq!(increase(MAX_CHUNK - 1, DataFlags::default(), u32::MAX).0, 0);
+        assert_eq!(increase(MAX_CHUNK, DataFlags::END_ITEM, u32::MAX).0, 0);
+        assert_eq!(increase(MAX_CHUNK + 1, DataFlags::END_ITEM, 2 * START).0, START);
+
+        // A hundred calls at once stay within the client's budget.
+        let calls: Vec<_> = (0..100).map(|_| increase(MAX_CHUNK, DataFlags::default(), u32::MAX)).collect();
+        assert_eq!(calls[0].0, 3 * START);
+        assert!(calls.iter().map(|(increase, _)| increase).sum::<u32>() <= 8 << 20);
     }
 
     #[test]
     fn empty_items_cost_no_memory() {
         let mut inflow = Inflow::new(CallWindow::fixed(10));
         for _ in 0..1_000_000 {
-            assert_eq!(inflow.receive(&[], DataFlags::END_ITEM), Ok(()));
-            assert_eq!(inflow.receive(&[], DataFlags::default()), Ok(()));
+            assert_eq!(inflow.receive(Body::Lent(&[]), DataFlags::END_ITEM), Ok(()));
+            assert_eq!(inflow.receive(Body::Lent(&[]), DataFlags::default()), Ok(()));
         }
         assert_eq!(inflow.parts.len(), 1);
         for _ in 0..1_000_000 {
@@ -150,7 +183,7 @@ mod tests {
         let mut marks = [Some(Mark::Text), Some(Mark::Text), None].into_iter().cycle();
         let mut inflow = Inflow::new(CallWindow::fixed(10));
         for mark in marks.clone().take(1_000_000) {
-            assert_eq!(inflow.receive(&[], DataFlags::END_ITEM.marked(mark)), Ok(()));
+            assert_eq!(inflow.receive(Body::Lent(&[]), DataFlags::END_ITEM.marked(mark)), Ok(()));
         }
 
         assert!(inflow.is_overfull() && inflow.parts.len() < 70_000);
@@ -170,7 +203,7 @@ mod tests {
             let mut credit = u64::from(window);
             for (at, (len, ends_item, takes)) in steps.into_iter().enumerate() {
                 let bytes = vec![at as u8; len];
-                let received = inflow.receive(&bytes, if ends_item { DataFlags::END_ITEM } else { DataFlags::default() });
+                let received = inflow.receive(Body::Lent(&bytes), if ends_item { DataFlags::END_ITEM } else { DataFlags::default() });
                 prop_assert_eq!(received.is_ok(), len as u64 <= credit);
                 if received.is_ok() {
                     credit -= len as u64;

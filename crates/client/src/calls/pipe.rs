@@ -3,6 +3,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Waker};
 
 use parking_lot::Mutex;
+use sinew_connection::Body;
 use sinew_core::Overrun;
 use sinew_wire::call::{AnsweredBy, DataFlags, INITIAL_WINDOW};
 use tokio::sync::Notify;
@@ -109,12 +110,12 @@ impl<E> Pipe<E> {
     }
 
     /// Queues a received part.
-    pub(crate) fn receive(&self, bytes: &[u8], flags: DataFlags) -> Result<(), Overrun> {
+    pub(crate) fn receive(&self, body: Body<'_>, flags: DataFlags) -> Result<(), Overrun> {
         let mut state = self.state.lock();
         if state.ended || state.complete {
             return Ok(());
         }
-        state.inflow.receive(bytes, flags)?;
+        state.inflow.receive(body, flags)?;
         state.complete = flags.contains(DataFlags::END);
         let waker = state.wakers.reader.take();
         drop(state);
@@ -199,15 +200,14 @@ impl<E> Pipe<E> {
             return Poll::Ready(NextPart::Overfull);
         }
         if let Some(taken) = state.inflow.take() {
-            return Poll::Ready(NextPart::Part(taken));
+            // Credit for a sender that has finished would only wake the nodes and that sender.
+            let credit = taken.credit.filter(|_| !state.complete);
+            return Poll::Ready(NextPart::Part(Taken { credit, ..taken }));
         }
-        if state.ended {
+        if state.ended || state.complete {
             // Returns the window's growth to the client's budget, even if the application keeps the call.
             state.inflow = Inflow::new(CallWindow::default());
-            return Poll::Ready(NextPart::Ended);
-        }
-        if state.complete {
-            return Poll::Ready(NextPart::Complete);
+            return Poll::Ready(if state.ended { NextPart::Ended } else { NextPart::Complete });
         }
         register(&mut state.wakers.reader, cx);
         Poll::Pending

@@ -8,16 +8,21 @@ use std::task::{Context, Poll, ready};
 use bytes::{Buf, Bytes, BytesMut};
 use sinew_wire::Mark;
 use sinew_wire::arrays::Payload;
-use sinew_wire::call::{Data, DataFlags, MAX_CHUNK, encode_credit};
+use sinew_wire::call::{Data, DataFlags, MAX_CHUNK, MAX_LARGE_CHUNK, encode_credit};
 
 use crate::calls::inflow::Taken;
 use crate::calls::pipe::{NextPart, Pipe};
+use crate::calls::window::WIDE_WINDOW;
 use crate::clock::wait_for;
 use crate::error::calls::SendError;
 use crate::state::{Shared, State};
 
-/// The most memory reserved for an item before its length is known.
-const MAX_RESERVE: usize = 1 << 20;
+/// The memory for a value that has a large part and goes on: what a wide window and a request or reply can bring. Growing
+/// in steps would copy the value again, and the unused rest is never touched.
+const LARGE_VALUE: usize = WIDE_WINDOW as usize + MAX_CHUNK;
+
+/// A shorter part is copied into the batch, which costs less than a chunk of its own.
+const MIN_SHARED: usize = 16 << 10;
 
 /// Reassembles items from received parts, and returns credit.
 pub(crate) struct ItemReader<E> {
@@ -25,8 +30,6 @@ pub(crate) struct ItemReader<E> {
     pub(crate) pipe: Arc<Pipe<E>>,
     /// The received part of the current item.
     partial: BytesMut,
-    /// The length of the last reassembled item. Reserving it for the next one avoids copies as `partial` grows.
-    last_len: usize,
     /// Credit to grant on the first read.
     extra: u32,
     mark: Option<Mark>,
@@ -46,7 +49,7 @@ pub(crate) enum NextItem {
 
 impl<E> ItemReader<E> {
     pub(crate) fn new(shared: Arc<Shared>, pipe: Arc<Pipe<E>>, extra: u32) -> Self {
-        Self { shared, pipe, partial: BytesMut::new(), last_len: 0, extra, mark: None }
+        Self { shared, pipe, partial: BytesMut::new(), extra, mark: None }
     }
 
     /// The mark of the last item.
@@ -84,11 +87,14 @@ impl<E> ItemReader<E> {
                 return Poll::Ready(NextItem::Whole(bytes));
             }
             if self.partial.is_empty() {
-                self.partial.reserve(self.last_len.min(MAX_RESERVE));
+                self.partial = bytes.into();
+                continue;
+            }
+            if bytes.len() > MAX_CHUNK && !ends_item {
+                self.partial.reserve(LARGE_VALUE.saturating_sub(self.partial.len()));
             }
             self.partial.extend_from_slice(&bytes);
             if ends_item {
-                self.last_len = self.partial.len();
                 return Poll::Ready(NextItem::Whole(std::mem::take(&mut self.partial).freeze()));
             }
         }
@@ -175,8 +181,9 @@ impl<E> ItemWriter<E> {
 
     /// Sends parts of a body until the remainder fits into one frame.
     pub(crate) async fn all_but_last(&self, body: &mut Bytes, mark: Option<Mark>) -> Result<(), SendError> {
-        while body.len() > MAX_CHUNK {
-            self.part(body, on_each_part(mark)).await?;
+        let mut front = body.split_to(body.len().saturating_sub(MAX_CHUNK));
+        while !front.is_empty() {
+            self.part(&mut front, on_each_part(mark)).await?;
         }
         Ok(())
     }
@@ -195,7 +202,7 @@ impl<E> ItemWriter<E> {
     async fn part(&self, bytes: &mut Bytes, end: DataFlags) -> Result<(), SendError> {
         loop {
             let room = self.shared.call_room.notified();
-            match self.shared.with(|state| self.try_part(state, bytes, on_each_part(end.mark()), end))? {
+            match self.shared.with(|state| self.try_part(state, bytes, Some(&*bytes), on_each_part(end.mark()), end))? {
                 PartSent::Yes(len) => {
                     bytes.advance(len);
                     break;
@@ -224,7 +231,7 @@ impl<E> ItemWriter<E> {
                 *room = None;
             }
 
-            match self.shared.with(|state| self.try_part(state, bytes, flags, flags))? {
+            match self.shared.with(|state| self.try_part(state, bytes, None, flags, flags))? {
                 PartSent::Yes(len) => return Poll::Ready(Ok(len)),
                 PartSent::NoCredit => ready!(self.pipe.poll_credit(cx, self.round)),
                 PartSent::NoRoom => {
@@ -233,7 +240,7 @@ impl<E> ItemWriter<E> {
                     let link = self.pipe.link;
                     let len = bytes.len();
                     let may_go_on = move |state: &mut State| {
-                        !state.can_write(link) || (state.has_call_room() && state.turns.may_send(call, len))
+                        !state.can_write(link) || (state.has_data_room() && state.turns.may_send(call, len))
                     };
                     *room = Some(Box::pin(async move {
                         wait_for(&shared.call_room, || shared.with(may_go_on).then_some(())).await;
@@ -243,11 +250,13 @@ impl<E> ItemWriter<E> {
         }
     }
 
-    /// The frame has the flags `end` if it takes all of `bytes`, and otherwise `more`.
+    /// The frame has the flags `end` if it takes all of `bytes`, and otherwise `more`. With `owned`, which has the same
+    /// bytes, the frame may be large and needs no copy.
     fn try_part(
         &self,
         state: &mut State,
         bytes: &[u8],
+        owned: Option<&Bytes>,
         more: DataFlags,
         end: DataFlags,
     ) -> Result<PartSent, SendError> {
@@ -255,17 +264,23 @@ impl<E> ItemWriter<E> {
             return Err(SendError::Ended);
         }
         let call = (self.pipe.call, self.pipe.caller);
-        if !state.has_call_room() || !state.turns.may_send(call, bytes.len()) {
+        if !state.has_data_room() || !state.turns.may_send(call, bytes.len()) {
             return Ok(PartSent::NoRoom);
         }
-        let wanted = bytes.len().min(MAX_CHUNK).min(state.turns.max_data());
+        let longest = if owned.is_some() && state.sends_large_parts { MAX_LARGE_CHUNK } else { MAX_CHUNK };
+        let wanted = bytes.len().min(longest).min(state.turns.max_data());
         let len = self.pipe.spend(wanted, self.round).ok_or(SendError::Ended)?;
         if len == 0 && !bytes.is_empty() {
             return Ok(PartSent::NoCredit);
         }
         let side = if self.pipe.caller { DataFlags::CALLER } else { DataFlags::default() };
         let flags = side.with(if len == bytes.len() { end } else { more });
-        state.batch.frames(|out| Data { call: self.pipe.call, flags, body: &bytes[..len] }.encode(out));
+        let data = Data { call: self.pipe.call, flags, body: &bytes[..len] };
+        // Compression reads whole frames from one chunk.
+        match owned.filter(|_| len >= MIN_SHARED && !self.shared.config.compression) {
+            Some(owned) => state.batch.share(|out| data.encode_head(len, out), owned.slice(..len)),
+            None => state.batch.frames(|out| data.encode(out)),
+        }
         state.turns.record(call, len);
         Ok(PartSent::Yes(len))
     }

@@ -22,6 +22,9 @@ const MAX_ROUND: Duration = Duration::from_millis(300);
 /// The first limit on answer bytes that are in transit or unread, unless a stream starts beside many others.
 const USUAL_WINDOW: u32 = 256 << 10;
 
+/// The window for large values on a fast path.
+pub(crate) const WIDE_WINDOW: u32 = 1 << 20;
+
 /// A smaller window grows to the usual size even with rounds this long. Otherwise, on a path whose round trip exceeds
 /// [`MAX_ROUND`], the idle streams beside a download would decide its speed.
 const MAX_SMALL_ROUND: Duration = Duration::from_secs(2);
@@ -143,8 +146,18 @@ impl CallWindow {
             return None;
         }
 
-        let increase = self.size.min(max - self.size);
-        if !limits.budget.reserve(&mut self.growth, increase as usize, now) {
+        self.increase(self.size.min(max - self.size), now)
+    }
+
+    /// Grows to [`WIDE_WINDOW`] without waiting for rounds, as far as the node allows. Returns the increase.
+    pub(crate) fn open_wide(&mut self, now: Instant) -> u32 {
+        let max = self.limits.as_ref().map_or(0, |limits| limits.node_max().max(self.allowed));
+        self.increase(max.min(WIDE_WINDOW).saturating_sub(self.size), now).unwrap_or(0)
+    }
+
+    /// Returns `increase` if the budget has room for it.
+    fn increase(&mut self, increase: u32, now: Instant) -> Option<u32> {
+        if increase == 0 || !self.limits.as_ref()?.budget.reserve(&mut self.growth, increase as usize, now) {
             return None;
         }
         self.size += increase;

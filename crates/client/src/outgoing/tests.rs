@@ -44,8 +44,14 @@ fn read(frames: &[u8]) -> Vec<Read> {
     all
 }
 
+fn take_all(batch: &mut Batch) -> Vec<u8> {
+    let mut chunks = Vec::new();
+    batch.take(BytesMut::new(), &mut chunks);
+    chunks.concat()
+}
+
 fn runs(batch: &mut Batch) -> Vec<(String, u64, usize)> {
-    read(&batch.take(BytesMut::new()))
+    read(&take_all(batch))
         .into_iter()
         .filter_map(|read| match read {
             Read::Run { topic, first_seq, payloads, .. } => Some((topic, first_seq, payloads.len())),
@@ -107,8 +113,27 @@ fn control_frames_stay_in_their_place() {
         payloads: vec![payload.to_vec()],
     };
     let expected = [run(1, b"1"), Read::Control(Control::Ping { nonce: 9 }), run(2, b"2")];
-    assert_eq!(read(&batch.take(BytesMut::new())), expected);
+    assert_eq!(read(&take_all(&mut batch)), expected);
     assert_eq!(batch.len(), 0);
+}
+
+#[test]
+fn shared_bodies_keep_their_place_and_are_not_copied() {
+    let body = Bytes::from(b"body".to_vec());
+    let mut batch = Batch::default();
+    batch.frames(|out| out.extend_from_slice(b"a"));
+    batch.share(|out| out.extend_from_slice(b"b"), body.clone());
+    batch.share(|out| out.extend_from_slice(b"c"), body.clone());
+    assert_eq!((batch.len(), batch.total_len()), (3, 11));
+
+    let mut chunks = Vec::new();
+    batch.take(BytesMut::new(), &mut chunks);
+    assert_eq!(chunks, ["ab", "body", "c", "body", ""]);
+    assert_eq!((chunks[1].as_ptr(), batch.total_len()), (body.as_ptr(), 0));
+
+    batch.share(|out| out.extend_from_slice(b"d"), body);
+    batch.clear();
+    assert!(batch.total_len() == 0 && take_all(&mut batch).is_empty());
 }
 
 #[test]
@@ -121,7 +146,7 @@ fn knows_the_topic_of_the_open_run() {
     assert!(!batch.has_topic("a"));
     batch.append("a", RunOptions::default(), 2, &message(b""));
     batch.clear();
-    assert!(!batch.has_topic("a") && batch.take(BytesMut::new()).is_empty());
+    assert!(!batch.has_topic("a") && take_all(&mut batch).is_empty());
 }
 
 proptest! {
@@ -136,10 +161,10 @@ proptest! {
             let options = RunOptions { ttl_ms: *ttl_ms, ..RunOptions::default() };
             batch.append(topics[*topic], options, seq as u64, &message(payload));
             if *take {
-                frames.extend_from_slice(&batch.take(BytesMut::new()));
+                frames.extend_from_slice(&take_all(&mut batch));
             }
         }
-        frames.extend_from_slice(&batch.take(BytesMut::new()));
+        frames.extend_from_slice(&take_all(&mut batch));
         let mut seq = 0;
         for read in read(&frames) {
             let Read::Run { topic, options, first_seq, payloads } = read else { continue };

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
 use sinew_client::{
-    AppError, CallError, Client, ConnectionEvent, Executed, Limit, ProviderHealth, Reconnect, Refusal, Request,
+    AppError, CallError, Client, ConnectionEvent, Event, Executed, Limit, ProviderHealth, Reconnect, Refusal, Request,
     Response,
 };
 use sinew_node::{Mesh, Node, Settings};
@@ -56,8 +56,8 @@ async fn calls_reach_a_provider_of_whatever_size() {
     let (_dir, node) = node().await;
     let (provider, caller) = (connect(&node, 1).await, connect(&node, 0).await);
     let serving = provider.serve("echo").handler(echo).await.expect("is served");
-    for size in [0, 1, 128, 64 << 10, (64 << 10) + 1, 3 << 20] {
-        let body = Bytes::from(vec![size as u8; size]);
+    for size in [0, 1, 128, 64 << 10, (64 << 10) + 1, 300_000, 1 << 20, 3 << 20] {
+        let body: Bytes = (0..size).map(|at| (at % 251) as u8).collect();
         let reply = soon("a result", caller.call("echo", body.clone())).await.expect("has a result");
         assert!(reply.body == body, "{size}");
     }
@@ -71,6 +71,25 @@ async fn calls_reach_a_provider_of_whatever_size() {
     }
     assert_eq!(soon("the stop", serving.stop()).await, Ok(()));
     assert!(matches!(soon("an answer", caller.call("echo", "")).await, Err(CallError::NoProvider { .. })));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn large_values_arrive_unchanged_within_one_process() {
+    let (_node, client) = crate::support::embedded(|_| {}).await;
+    let _serving = client.serve("echo").handler(echo).await.expect("is served");
+    let mut messages = client.subscribe("large").await.expect("subscribes");
+
+    for size in [1 << 20, 140_000, 10, 1 << 20, 300_000] {
+        let body: Bytes = (0..size).map(|at| (at % 251) as u8).collect();
+        client.publish("large", &body).await.expect("is published");
+        let Some(Event::Message(message)) = soon("a message", messages.next()).await else { panic!("is lost") };
+        assert!(*message.payload() == body, "{size}");
+
+        let calls = (0..12).map(|_| client.call("echo", body.clone()));
+        for reply in soon("the results", futures::future::join_all(calls)).await {
+            assert!(reply.expect("has a result").body == body, "{size}");
+        }
+    }
 }
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]

@@ -115,7 +115,10 @@ fn exercise_channel(bytes: &[u8]) {
     let _ = (serde_json::from_slice::<Hello>(bytes), serde_json::from_slice::<Verdict>(bytes));
     let mut assembler = Assembler::default();
     for body in bytes.split(|byte| *byte == b'\n') {
-        let Ok(message) = assembler.push(Frame { kind: FrameKind::Mesh, body, allocation: None }, 16) else { break };
+        let Ok(message) = assembler.push(Frame { kind: FrameKind::Mesh, body, allocation: None, is_split: false }, 16)
+        else {
+            break;
+        };
         assert!(message.is_none_or(|message| message.len() <= 16));
     }
 }

@@ -120,8 +120,7 @@ impl Backlog {
         if let Some(Frame { head: Head::Data(flags), body, .. }) = frames.front_mut()
             && body.len() > max_data
         {
-            let flags = flags.without(DataFlags::END_ITEM).without(DataFlags::END);
-            return Some((Head::Data(flags), body.split_to(max_data)));
+            return Some((Head::Data(flags.unfinished()), body.split_to(max_data)));
         }
 
         let frame = frames.pop_front()?;

@@ -20,13 +20,18 @@ use crate::carrier::ByteStream;
 /// Proxies close connections that are silent for a minute.
 const PING_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The most payload of one write.
+/// The most payload that waits for the stream.
 const MAX_WRITE: usize = 64 << 10;
 
 /// The largest frame of a server, as large as a record of TLS. A web page sees only whole frames, and must not take a
 /// slow link for a dead one: at 32 kbit/s this size takes 4 s.
 const MAX_FRAME: usize = 16 << 10;
-const MAX_FRAMES: usize = MAX_WRITE / MAX_FRAME;
+
+/// The bytes of such a frame, with its header.
+const FULL_FRAME: usize = 4 + MAX_FRAME;
+
+/// The most frames that a server offers to the stream in one write.
+const MAX_FRAMES: usize = 16;
 
 /// The most slices of a vectored write that are sent at once.
 const MAX_PARTS: usize = 32;
@@ -102,11 +107,11 @@ impl WebSocketStream {
         }
     }
 
-    /// Sends the start of `parts` with one write, and returns how much of them that is. `output` must be empty. Only the
-    /// bytes that the stream does not take at once are copied.
+    /// Sends the start of `parts` with one write, and returns how much of them that is. `output` must be empty. Only bytes
+    /// that the stream does not take at once are copied, and at most [`MAX_WRITE`].
     fn send_unmasked(&mut self, parts: &[IoSlice<'_>], cx: &mut Context<'_>) -> io::Result<usize> {
         let mut parts = parts.iter().filter(|part| !part.is_empty()).take(MAX_PARTS).map(|part| &**part);
-        let len = parts.clone().map(<[u8]>::len).sum::<usize>().min(MAX_WRITE);
+        let len = parts.clone().map(<[u8]>::len).sum::<usize>().min(MAX_FRAMES * MAX_FRAME);
         let header = FrameHeader { opcode: OpCode::Data(Data::Binary), ..FrameHeader::default() };
 
         // Each frame adds its header, and may cut a part in two.
@@ -132,15 +137,21 @@ impl WebSocketStream {
 
         // Without vectored writes, the header would travel alone.
         let mut unsent = &mut slices[..count];
+        let mut written = 0;
         if self.stream.is_write_vectored()
-            && let Poll::Ready(written) = Pin::new(&mut self.stream).poll_write_vectored(cx, unsent)?
+            && let Poll::Ready(taken) = Pin::new(&mut self.stream).poll_write_vectored(cx, unsent)?
         {
-            IoSlice::advance_slices(&mut unsent, written);
+            IoSlice::advance_slices(&mut unsent, taken);
+            written = taken;
         }
+
+        // The caller offers the later frames again.
+        let frames = written / FULL_FRAME + MAX_WRITE / MAX_FRAME;
+        let kept = frames * FULL_FRAME - written;
         for slice in unsent {
-            self.output.extend_from_slice(slice);
+            self.output.extend_from_slice(&slice[..slice.len().min(kept - self.output.len())]);
         }
-        Ok(len)
+        Ok(len.min(frames * MAX_FRAME))
     }
 
     /// Sends a ping or a pong, unless the peer is far behind with reading.
@@ -214,10 +225,8 @@ impl WebSocketStream {
     fn poll_payload(&mut self, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let (start, most) = (buffer.filled().len(), self.unread.min(buffer.remaining() as u64) as usize);
         if self.input.is_empty() {
-            let mut part = ReadBuf::new(buffer.initialize_unfilled_to(most));
-            ready!(Pin::new(&mut self.stream).poll_read(cx, &mut part))?;
-            let read = part.filled().len();
-            buffer.advance(read);
+            let mut part = (&mut *buffer).limit(most);
+            ready!(pin!(self.stream.read_buf(&mut part)).poll(cx))?;
         } else {
             let len = most.min(self.input.len());
             buffer.put_slice(&self.input[..len]);
@@ -232,6 +241,9 @@ impl WebSocketStream {
 
 /// Leaves `mask` ready for the bytes that follow.
 fn apply_mask(bytes: &mut [u8], mask: &mut [u8; 4]) {
+    if *mask == [0; 4] {
+        return;
+    }
     let (words, rest) = bytes.as_chunks_mut::<4>();
     for word in words {
         *word = (u32::from_ne_bytes(*word) ^ u32::from_ne_bytes(*mask)).to_ne_bytes();

@@ -1,8 +1,10 @@
 //! In-process links: named listeners, without authentication.
 
-use crate::common::{frame, listen, read_frame};
+use bytes::{Bytes, BytesMut};
+
+use crate::common::{Pair, frame, listen, pair, read_frame};
 use sinew_link::{Address, BindError, DialError, Dialer, Fill, Identity, LinkConfig, LinkError, Listener};
-use sinew_wire::FrameKind;
+use sinew_wire::{FrameHeader, FrameKind, deliver};
 
 fn dialer() -> Dialer {
     Dialer::new(Identity::generate(), LinkConfig::default())
@@ -98,4 +100,58 @@ async fn a_full_line_of_dialled_links_holds_the_next_one_back() {
 async fn nobody_there_is_known_at_once() {
     let error = dialer().dial(&Address::Memory("nobody".to_owned())).await.unwrap_err();
     assert!(matches!(error, DialError::Refused(_)), "{error:?}");
+}
+
+const LARGE: usize = 1 << 20;
+
+/// Sends one frame in these chunks, and a small one behind it. Returns whether the reader has got the last chunk's memory.
+async fn is_taken_over(pair: &mut Pair, mut chunks: Vec<Bytes>) -> bool {
+    let (expected, end) = (chunks.concat(), chunks.last().unwrap().as_ptr_range().end);
+    chunks.push(frame(FrameKind::Control, b"next"));
+
+    let reader = &mut pair.server.0;
+    let (sent, is_taken_over) = tokio::join!(pair.client.1.send(&mut chunks), async {
+        assert_eq!(reader.fill().await.unwrap(), Fill::Frames);
+        let frame = reader.next_frame().unwrap().unwrap();
+        let allocation = frame.allocation.unwrap().clone();
+        assert!([frame.body, if frame.is_split { &allocation[..] } else { &[] }].concat() == expected[5..]);
+
+        assert_eq!(read_frame(reader).await, (FrameKind::Control, b"next".to_vec()));
+        allocation.as_ptr_range().end == end
+    });
+    sent.unwrap();
+    is_taken_over
+}
+
+#[tokio::test]
+async fn a_large_frame_is_taken_over_unless_it_would_pin_more_memory() {
+    let mut pair = pair("memory").await;
+    let body: Vec<u8> = (0..LARGE).map(|at| (at % 251) as u8).collect();
+    let large = || frame(FrameKind::Publish, &body);
+    assert!(is_taken_over(&mut pair, vec![large()]).await);
+
+    let shared = large();
+    assert!(!is_taken_over(&mut pair, vec![shared.clone()]).await);
+    drop(shared);
+
+    let mut roomy = BytesMut::with_capacity(2 * LARGE);
+    roomy.extend_from_slice(&large());
+    assert!(!is_taken_over(&mut pair, vec![roomy.freeze()]).await);
+}
+
+#[tokio::test]
+async fn the_entries_of_a_large_delivery_are_taken_over_by_a_reader_that_asks() {
+    let mut pair = pair("memory").await;
+    let entries = Bytes::from_iter((0..LARGE).map(|at| (at % 251) as u8));
+    let delivery = |head_len: usize| {
+        let mut head = BytesMut::new();
+        FrameHeader { kind: FrameKind::Deliver, len: head_len + LARGE }.encode(&mut head);
+        head.resize(5 + head_len, 0);
+        vec![head.freeze(), entries.clone()]
+    };
+    assert!(!is_taken_over(&mut pair, delivery(deliver::FIXED_LEN)).await);
+
+    pair.server.0.allow_split_frames();
+    assert!(is_taken_over(&mut pair, delivery(deliver::FIXED_LEN)).await);
+    assert!(!is_taken_over(&mut pair, delivery(deliver::FIXED_LEN + 1)).await, "the entries begin in the head");
 }

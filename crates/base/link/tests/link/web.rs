@@ -148,6 +148,25 @@ async fn slices_share_one_frame_however_little_the_stream_takes_at_once() {
 }
 
 #[tokio::test]
+async fn a_long_write_arrives_whole_however_much_the_stream_takes_at_once() {
+    let payload: Vec<u8> = (0..600_000).map(|at| (at % 251) as u8).collect();
+    for room in [1_000, 16_388, 100_000, 1 << 20] {
+        let (mut client, server) = duplex(room);
+        let send = async {
+            let mut socket = WebSocketStream::server(Box::new(server), false);
+            let first = socket.write(&payload).await.unwrap();
+            assert!(first <= room + (64 << 10), "{first} bytes are taken");
+            socket.write_all(&payload[first..]).await.unwrap();
+            socket.flush().await.unwrap();
+        };
+
+        let mut written = Vec::new();
+        tokio::join!(send, client.read_to_end(&mut written)).1.unwrap();
+        assert!(written.chunks(4 + (16 << 10)).flat_map(|frame| &frame[4..]).eq(&payload));
+    }
+}
+
+#[tokio::test]
 async fn a_payload_is_passed_on_before_its_frame_is_complete() {
     let start_of_8_mib = b"\x82\xff\0\0\0\0\0\x80\0\0\0\0\0\0a";
     let (mut client, server) = duplex(64);

@@ -2,6 +2,9 @@ use sinew_wire::{Features, Hello, PROTOCOL_VERSION, Refusal, Role, Welcome};
 
 use crate::client::config::GatewayConfig;
 
+/// The features that a client can have.
+const OFFERED: Features = Features::OURS.with(Features::WATCHER).with(Features::ARRAYS).with(Features::LARGE_PARTS);
+
 /// The role in which a peer is admitted.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Admitted {
@@ -22,7 +25,7 @@ pub(crate) fn admit(hello: &Hello, session: u64, config: &GatewayConfig) -> Resu
         version: PROTOCOL_VERSION,
         session,
         node: config.node,
-        features: hello.features.common(Features::OURS.with(Features::WATCHER).with(Features::ARRAYS)),
+        features: hello.features.common(OFFERED),
         publish_window: config.publish_window,
         max_open_acks: config.max_open_acks as u64,
         max_message_bytes: config.message.payload as u64,
@@ -60,7 +63,7 @@ mod tests {
         assert_eq!((welcome.session, welcome.max_open_acks, welcome.max_message_bytes), (3, 8_192, 1 << 20));
         assert_eq!(
             welcome.features,
-            Features::OURS.with(Features::WATCHER).with(Features::ARRAYS),
+            Features::OURS.with(Features::WATCHER).with(Features::ARRAYS).with(Features::LARGE_PARTS),
             "only what both have"
         );
     }

@@ -476,7 +476,7 @@ impl Handler for Session<'_> {
             },
             FrameKind::Call => {
                 self.member.activity.touch(now);
-                self.calls.frame(frame.body, self.outgoing, now)?;
+                self.calls.frame(frame, self.outgoing, now)?;
             }
             FrameKind::Control => match Control::decode(frame.body)? {
                 Control::Ping { nonce } => self.outgoing.control(&Control::Pong { nonce }),

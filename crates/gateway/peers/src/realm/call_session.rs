@@ -9,7 +9,7 @@ use std::time::Instant;
 use parking_lot::Mutex;
 use sinew_connection::{CallQueue, Outgoing, not_sent};
 use sinew_services::calls::{CallEndpoint, Calls};
-use sinew_wire::{Features, HEADER_LEN, MeshControl, PeerId, Refusal};
+use sinew_wire::{Features, Frame, HEADER_LEN, MeshControl, PeerId, Refusal};
 
 /// Received frames are acknowledged after this many bytes, and otherwise at the link's next liveness check.
 const ACK_BYTES: u64 = 1 << 20;
@@ -40,13 +40,13 @@ impl CallSession {
         Self { queue, endpoint, peer_session: None, received: 0, acknowledged: 0 }
     }
 
-    /// Counts and handles the body of a call frame.
-    pub(crate) fn frame(&mut self, body: &[u8], outgoing: &Outgoing, now: Instant) -> Result<(), Refusal> {
-        self.received += (HEADER_LEN + body.len()) as u64;
+    /// Counts and handles a call frame.
+    pub(crate) fn frame(&mut self, frame: Frame<'_>, outgoing: &Outgoing, now: Instant) -> Result<(), Refusal> {
+        self.received += (HEADER_LEN + frame.body.len()) as u64;
         if self.received - self.acknowledged >= ACK_BYTES {
             self.acknowledge(outgoing);
         }
-        self.endpoint.frame(body, now)
+        self.endpoint.receive(frame, now)
     }
 
     pub(crate) fn acknowledge(&mut self, outgoing: &Outgoing) {

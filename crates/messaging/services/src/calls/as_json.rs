@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::{Bytes, BytesMut};
-use sinew_connection::{CallQueueError, sleep_until};
+use sinew_connection::{Body, CallQueueError, sleep_until};
 use sinew_wire::arrays::{self, ArrayError};
 use sinew_wire::call::{CallFrame, DataFlags, Flags, MAX_CHUNK, Reply, Request, Status, refused_body};
 use sinew_wire::{HEADER_LEN, Headers, Mark, Refusal};
@@ -42,12 +42,12 @@ impl Router {
         self: &Arc<Self>,
         to: &Arc<CallLink>,
         number: u64,
-        (flags, body): (DataFlags, &[u8]),
+        (flags, body): (DataFlags, Body<'_>),
         now: Instant,
     ) -> Result<(), CallQueueError> {
         let key = (number, flags.contains(DataFlags::CALLER));
         if to.conversions.has(key) {
-            match to.conversions.push(key, flags, body) {
+            match to.conversions.push(key, flags, body.as_slice()) {
                 Ok(()) => self.flush_converted(to, key, now),
                 Err(error) => self.end_unconverted(to, key, error, now),
             }
@@ -58,7 +58,7 @@ impl Router {
         if flags.mark() == Some(Mark::Arrays) && !to.reads_arrays() {
             return Ok(());
         }
-        to.send_data(number, flags, body.into())
+        to.send_data(number, flags, body)
     }
 
     /// Sends what the reader has credit for. If nothing is left, the sender gets credit.

@@ -223,7 +223,7 @@ impl Conversion {
             self.release(FRAME_BYTES + len);
             return self.frames.pop_front();
         }
-        let part = (flags.without(DataFlags::END_ITEM).without(DataFlags::END).marked(None), body.split_to(len));
+        let part = (flags.unfinished().marked(None), body.split_to(len));
         self.release(len);
         (len > 0).then_some(part)
     }

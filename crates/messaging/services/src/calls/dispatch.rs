@@ -92,7 +92,7 @@ impl Router {
             }
             let Some(early_data) = early_data else { break };
             for (flags, body) in early_data.into_frames() {
-                if self.pass_data(link, number, (flags, &body), now).is_err() {
+                if self.pass_data(link, number, (flags, Body::Lent(&body)), now).is_err() {
                     return self.lost(attempt, CONGESTED, now);
                 }
             }

@@ -1,9 +1,9 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use sinew_connection::clock;
-use sinew_wire::Refusal;
+use sinew_connection::{Body, clock};
 use sinew_wire::call::{CallFrame, DataFlags, Notice};
+use sinew_wire::{Frame, FrameKind, Refusal};
 
 use crate::calls::link::CallLink;
 use crate::calls::router::Router;
@@ -22,12 +22,20 @@ impl CallEndpoint {
         Self { router, link }
     }
 
-    /// Handles the body of a [`sinew_wire::FrameKind::Call`] frame. Never blocks.
+    /// Handles the body of a [`FrameKind::Call`] frame. Never blocks.
     ///
     /// # Errors
     /// The peer broke the protocol or exceeded its credit. Close the connection with the returned reason.
     pub fn frame(&mut self, body: &[u8], now: Instant) -> Result<(), Refusal> {
-        let Self { router, link } = self;
+        self.receive(Frame { kind: FrameKind::Call, body, allocation: None, is_split: false }, now)
+    }
+
+    /// As [`CallEndpoint::frame`], but passes a large data frame on without a copy.
+    ///
+    /// # Errors
+    /// As [`CallEndpoint::frame`].
+    pub fn receive(&mut self, frame: Frame<'_>, now: Instant) -> Result<(), Refusal> {
+        let (Self { router, link }, body) = (self, frame.body);
         if Notice::is_notice(body) {
             return router.notice(link, Notice::decode(body)?, now);
         }
@@ -38,10 +46,13 @@ impl CallEndpoint {
                 router.reply(link, &reply, now);
                 Ok(())
             }
-            CallFrame::Data(data) if data.flags.contains(DataFlags::CALLER) => {
-                router.data_from_caller(link, &data, now)
+            CallFrame::Data(data) => {
+                let body = frame.share(data.body).map_or(Body::Lent(data.body), Body::Shared);
+                match data.flags.contains(DataFlags::CALLER) {
+                    true => router.data_from_caller(link, &data, body, now),
+                    false => router.data_from_provider(link, &data, body, now),
+                }
             }
-            CallFrame::Data(data) => router.data_from_provider(link, &data, now),
             CallFrame::Credit { call, caller: true, bytes } => router.credit_from_caller(link, call, bytes, now),
             CallFrame::Credit { call, caller: false, bytes } => router.credit_from_provider(link, call, bytes, now),
             CallFrame::Cancel { call } => {

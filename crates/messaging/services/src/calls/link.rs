@@ -7,7 +7,7 @@ use hashbrown::HashMap;
 use parking_lot::Mutex;
 use sinew_access::Permit;
 use sinew_connection::{Body, CallQueue, CallQueueError};
-use sinew_wire::call::{Answerer, Answering, Data, DataFlags, Notice, Reply, Status};
+use sinew_wire::call::{Answerer, Answering, Data, DataFlags, MAX_CHUNK, Notice, Reply, Status};
 use sinew_wire::{Features, PeerId};
 
 use crate::calls::conversion::Conversions;
@@ -120,8 +120,21 @@ impl CallLink {
         self.permit.rate().filter(|_| matches!(self.kind, PeerKind::Client { .. }))
     }
 
-    /// Queues a data frame of the call with this number.
+    /// Queues a data frame of the call with this number, in pieces if the peer accepts only small frames.
     pub(crate) fn send_data(&self, call: u64, flags: DataFlags, body: Body<'_>) -> Result<(), CallQueueError> {
+        let large_parts = if self.is_client() { Features::LARGE_PARTS } else { Features::RELEASE_0_3_0 };
+        if body.as_slice().len() <= MAX_CHUNK || self.features.contains(large_parts) {
+            return self.send_piece(call, flags, body);
+        }
+
+        let mut rest = body.into_bytes();
+        while rest.len() > MAX_CHUNK {
+            self.send_piece(call, flags.unfinished(), rest.split_to(MAX_CHUNK).into())?;
+        }
+        self.send_piece(call, flags, rest.into())
+    }
+
+    fn send_piece(&self, call: u64, flags: DataFlags, body: Body<'_>) -> Result<(), CallQueueError> {
         let data = Data { call, flags: flags.for_peer(self.features), body: &[] };
         self.queue.send_data(&data, body, flags.contains(DataFlags::CALLER))
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use sinew_connection::CallQueueError;
+use sinew_connection::{Body, CallQueueError};
 use sinew_wire::call::{Data, DataFlags, INITIAL_WINDOW, refused_body};
 use sinew_wire::{Limit, Mark, Refusal};
 
@@ -17,10 +17,12 @@ use crate::calls::service_time::TimeSample;
 use crate::calls::table::Stepped;
 
 impl Router {
+    /// `body` is that of `data`, in the form in which it is passed on.
     pub(crate) fn data_from_caller(
         self: &Arc<Self>,
         link: &Arc<CallLink>,
         data: &Data<'_>,
+        body: Body<'_>,
         now: Instant,
     ) -> Result<(), Refusal> {
         if link.rate().is_some() {
@@ -28,7 +30,7 @@ impl Router {
         }
 
         let Some(id) = link.call(data.call) else { return Ok(()) };
-        self.data_for(id, Some(link), data, now)
+        self.data_for(id, Some(link), data, body, now)
     }
 
     /// Handles a caller's data frame for the call `id`. `from` is `None` for a hedge, which gets it from its parent.
@@ -37,6 +39,7 @@ impl Router {
         id: CallId,
         from: Option<&CallLink>,
         data: &Data<'_>,
+        body: Body<'_>,
         now: Instant,
     ) -> Result<(), Refusal> {
         let stepped = self.table.step(id, |call| match from.is_none_or(|link| call.came_from(link)) {
@@ -51,11 +54,11 @@ impl Router {
         });
         match stepped {
             Stepped::Kept(Ok(Forward::To(to, number))) => {
-                if self.pass_data(&to, number, (data.flags, data.body), now) == Err(CallQueueError::Full) {
+                if self.pass_data(&to, number, (data.flags, body), now) == Err(CallQueueError::Full) {
                     self.lost(Attempt::of_number(number), CONGESTED, now);
                 }
             }
-            Stepped::Kept(Ok(Forward::Hedge(hedge))) => return self.data_for(hedge, None, data, now),
+            Stepped::Kept(Ok(Forward::Hedge(hedge))) => return self.data_for(hedge, None, data, body, now),
             Stepped::Kept(Err(violation)) => return Err(self.refusal(violation)),
             Stepped::Taken(call) => {
                 let cause = if call.stage().is_dispatched() { Cause::Lost } else { Cause::Replied };
@@ -71,6 +74,7 @@ impl Router {
         self: &Arc<Self>,
         link: &Arc<CallLink>,
         data: &Data<'_>,
+        body: Body<'_>,
         now: Instant,
     ) -> Result<(), Refusal> {
         let attempt = Attempt::of_number(data.call);
@@ -82,7 +86,7 @@ impl Router {
         });
         let Some(Some(Answered { forward, first, accepted, hedge, has_silent })) = answered else {
             return if self.resume_silent(link, attempt, now) {
-                self.data_from_provider(link, data, now)
+                self.data_from_provider(link, data, body, now)
             } else {
                 Ok(())
             };
@@ -106,7 +110,7 @@ impl Router {
         }
         match forward.map_err(|violation| self.end_violated(attempt, violation, now))? {
             Forward::To(to, number) => {
-                if self.pass_data(&to, number, (data.flags, data.body), now) == Err(CallQueueError::Full) {
+                if self.pass_data(&to, number, (data.flags, body), now) == Err(CallQueueError::Full) {
                     self.lost(attempt, "the link to the caller is congested", now);
                 }
             }

@@ -42,7 +42,7 @@ impl Handler for Session {
                 self.offer(Held::Stream(frame.keep(frame.body)), now)
             }
             FrameKind::Control => self.control(Control::decode(frame.body)?, now),
-            FrameKind::Call => Ok(self.endpoint.frame(frame.body, now)?),
+            FrameKind::Call => Ok(self.endpoint.receive(frame, now)?),
             FrameKind::Stream => self.stream_frame(frame.body, now),
             FrameKind::Deliver => Err(End::violation("a client does not send deliver frames")),
             FrameKind::Forward | FrameKind::Mesh | FrameKind::Piece => {

@@ -1,8 +1,8 @@
 //! Bodies longer than a frame, and streams.
 
 use sinew_services::calls::CallsConfig;
-use sinew_wire::call::{CallFrame, DataFlags, Flags, INITIAL_WINDOW, Request, Status};
-use sinew_wire::{Limit, Procedure, Refusal};
+use sinew_wire::call::{CallFrame, DataFlags, Flags, INITIAL_WINDOW, MAX_CHUNK, Request, Status};
+use sinew_wire::{Features, Limit, Procedure, Refusal};
 
 use super::support::{Frame, World, data, request};
 
@@ -85,6 +85,28 @@ fn data_wait_with_their_request() {
         assert!(got[1..101].iter().all(|frame| frame.data().flags == items));
         world.answer(provider, got[0].request().call, Status::Ok, b"");
         assert_eq!(world.got(caller).await.len(), 2);
+        world.assert_clean();
+    });
+}
+
+#[test]
+fn a_large_frame_is_split_only_for_a_client_that_has_not_asked_for_it() {
+    both(async |mut world, provider, plain| {
+        let asking = world.client_with_features(0, 4 << 20, Features::OURS.with(Features::LARGE_PARTS));
+        let item: Vec<u8> = (0..2 * MAX_CHUNK + 1).map(|at| (at % 251) as u8).collect();
+
+        for (caller, longest) in [(plain, MAX_CHUNK), (asking, item.len())] {
+            let download = Request { flags: Flags::ITEMS_OUT, window: 1 << 20, ..request(1, "a") };
+            let call = world.asked(caller, download, provider).await;
+            world.send(provider, &data(call, DataFlags::END_ITEM, &item));
+            world.answer(provider, call, Status::Ok, b"");
+
+            let got = world.got(caller).await;
+            let is_data = |frame: &&Frame| frame.0[0] == 3;
+            let parts: Vec<_> = got.iter().filter(is_data).map(Frame::data).collect();
+            assert!(parts.iter().map(|part| part.body).eq(item.chunks(longest)));
+            assert_eq!(parts.iter().position(|part| part.flags == DataFlags::END_ITEM), Some(parts.len() - 1));
+        }
         world.assert_clean();
     });
 }

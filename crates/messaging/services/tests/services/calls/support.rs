@@ -306,11 +306,15 @@ impl World {
     }
 
     pub(crate) fn client_with(&mut self, node: usize, queue: usize) -> usize {
+        self.client_with_features(node, queue, Features::OURS)
+    }
+
+    pub(crate) fn client_with_features(&mut self, node: usize, queue: usize, features: Features) -> usize {
         let session = self.clients.len() as u64 + 1;
         let queue = CallQueue::new(queue);
         let owner = Owner { session, peer: peer(session as u8), instance: session };
         let permit = Permit::unrestricted();
-        let endpoint = Some(self.nodes[node].calls.client(owner, permit.clone(), Features::OURS, Arc::clone(&queue)));
+        let endpoint = Some(self.nodes[node].calls.client(owner, permit.clone(), features, Arc::clone(&queue)));
         self.clients.push(Client { session, owner, permit, node, queue, endpoint });
         self.clients.len() - 1
     }
