@@ -116,8 +116,6 @@ async fn dashboard(client: &Client, options: &Options) -> Result<()> {
         // A queue of one reading per sensor: the newest.
         .policy(Policy::Latest)
         .last_values()
-        // What is in this process already, no policy can replace: so not much.
-        .window(64 << 10)
         .subscribe()
         .await?;
     let mut view = Dashboard::default();

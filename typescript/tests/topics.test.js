@@ -171,3 +171,45 @@ test('a source learns the interval, which survives a reconnect', async (t) => {
   await until(() => wanted.get().every === 100);
   assert.equal((await take(wanted, 2))[1].every, 100);
 });
+
+test('a slow loop with the policy latest gets the newest value of each key, and learns of the others', async (t) => {
+  const [reader, writer] = [open(t, node), open(t, node)];
+  const slow = reader.subscribe('level.*', { policy: 'latest', window: 1 << 16 });
+  const fast = reader.subscribe('level.*');
+  await Promise.all([slow.ready(), fast.ready()]);
+
+  // One at a time, so that the node replaces nothing. Together they fill many windows.
+  for (const number of range(120)) {
+    await writer.publish(`level.${number % 2}`, `${number} ${'x'.repeat(10_000)}`, {
+      headers: { key: `${number % 3}` },
+    });
+    await fast.next();
+  }
+  await reader.flush();
+  await new Promise((resolve) => setTimeout(resolve, 60));
+
+  const numbers = texts(await take(slow, 6)).map((text) => parseInt(text));
+  assert.deepEqual(numbers.sort(), [114, 115, 116, 117, 118, 119]);
+  assert.equal(slow.missed, 114);
+});
+
+test('a publisher goes on during a pause as the subscriber reads', async (t) => {
+  const [reader, writer] = [open(t, node), open(t, node)];
+  const subscription = reader.subscribe('paced', { policy: 'block', window: 1, buffer: 1 });
+  await subscription.ready();
+
+  const payload = 'x'.repeat(10_000);
+  await Promise.all(range(80).map(() => writer.publish('paced', payload)));
+  await subscription.next();
+
+  // The pause ends after about 70 reads.
+  let published = 0;
+  void (async () => {
+    for (; published < 10; published++) await writer.publish('paced', payload);
+  })();
+  for (let read = 0; published < 10; read++) {
+    assert.ok(read < 50, `${published} messages were published`);
+    await subscription.next();
+    await new Promise((resolve) => setTimeout(resolve, 20));
+  }
+});

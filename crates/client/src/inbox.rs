@@ -5,12 +5,14 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use sinew_connection::clock;
 use sinew_core::{Interval, Overrun, ReceiveWindow};
 use sinew_topic::{NameError, Pattern, Topic};
 use sinew_wire::{Control, PeerId, Policy, Subscribe};
 use tokio::sync::oneshot;
 
 use crate::error::messages::SubscribeError;
+use crate::latest::{Dues, Latest};
 use crate::received::RunData;
 use crate::standing::{Phase, Standing};
 
@@ -84,7 +86,7 @@ pub(crate) enum Membership {
 /// The queue of runs between the session and one subscription.
 ///
 /// It holds at most one delivery window from the current link, and one from earlier links. A subscriber that stops
-/// reading therefore uses bounded memory and blocks no other.
+/// reading therefore uses bounded memory and blocks no other. With the policy `latest`, the bound is that of [`Latest`].
 #[derive(Debug)]
 pub(crate) struct Inbox {
     pub(crate) number: u32,
@@ -113,6 +115,8 @@ struct InboxState {
     queue: VecDeque<InboxItem>,
     /// Entry bytes of the runs in `queue`.
     queued: u64,
+    /// Takes the place of `queue` with the policy `latest`.
+    latest: Option<Box<Latest>>,
     /// The last topic: most runs have the same one as the run before.
     topic: Option<Topic>,
     /// Whether the session has already noted this inbox for a wake-up.
@@ -137,6 +141,8 @@ impl Inbox {
             unreturned: 0,
             queue: VecDeque::new(),
             queued: 0,
+            latest: (options.policy == Policy::Latest)
+                .then(|| Box::new(Latest::new(options.window, options.group.is_some()))),
             topic: None,
             touched: false,
             waker: None,
@@ -182,6 +188,9 @@ impl Inbox {
         state.window = ReceiveWindow::new(self.options.window, window.max_overdraw);
         state.unreturned = 0;
         state.trim(self.options.window);
+        if let Some(latest) = &mut state.latest {
+            latest.begin_link(window.link);
+        }
         state.standing.phase
     }
 
@@ -210,6 +219,7 @@ impl Inbox {
         let was = self.end(reason);
         let mut state = self.state.lock();
         state.queue = VecDeque::new();
+        state.latest = None;
         state.queued = 0;
         was
     }
@@ -247,7 +257,6 @@ impl Inbox {
         }
         let bytes = run.entries.len() as u64;
         if run.messages == 1 { state.window.receive_one(bytes) } else { state.window.receive(bytes) }?;
-        state.queued += bytes;
         state.position += u64::from(run.messages);
         state.push(InboxItem::Run(run));
         Ok(!std::mem::replace(&mut state.touched, true))
@@ -280,6 +289,11 @@ impl Inbox {
             state.queued = 0;
             return InboxPoll::Items;
         }
+        // One at a time, because an item that has left the inbox can't be replaced.
+        if let Some(item) = state.latest.as_mut().and_then(|latest| latest.pop(clock::now())) {
+            into.push_back(item);
+            return InboxPoll::Items;
+        }
         if state.standing.phase == Phase::Ended {
             return InboxPoll::Ended;
         }
@@ -295,14 +309,26 @@ impl Inbox {
     pub(crate) fn take_all(&self, into: &mut VecDeque<InboxItem>) {
         let mut state = self.state.lock();
         into.append(&mut state.queue);
+        into.extend(std::iter::from_fn(|| state.latest.as_mut()?.pop(clock::now())));
         state.queued = 0;
+    }
+
+    /// With the policy `latest`, the frames that are due, and the link to send them on.
+    pub(crate) fn take_dues(&self) -> Option<(u64, Vec<Control>)> {
+        let mut state = self.state.lock();
+        let Dues { credit, mut frames } = state.latest.as_mut()?.take_dues();
+        state.unreturned += credit;
+        let is_overdue = state.unreturned >= IDLE_CREDIT_BYTES;
+        let bytes = state.window.consume(credit).or_else(|| if is_overdue { state.window.flush() } else { None });
+        frames.extend(bytes.map(|bytes| self.credit(&mut state, bytes)));
+        (!frames.is_empty()).then_some((state.link, frames))
     }
 
     /// Records that the application has read `bytes` received on `link`. Returns a credit frame once enough has
     /// accumulated.
     pub(crate) fn consume(&self, link: u64, bytes: u64) -> Option<Control> {
         let mut state = self.state.lock();
-        if state.link != link {
+        if state.link != link || state.latest.as_ref().is_some_and(|latest| latest.credits_arrivals()) {
             return None;
         }
         state.unreturned += bytes;
@@ -322,12 +348,14 @@ impl Inbox {
         Some(self.credit(&mut state, bytes))
     }
 
-    /// Makes [`Inbox::credit_at_tick`] tell the node that the application has taken a message.
-    pub(crate) fn note_reading(&self) {
-        self.is_being_read.store(true, Ordering::Relaxed);
+    /// Makes [`Inbox::credit_at_tick`] tell the node that the application has taken a message. Returns whether that is
+    /// the first since the last tick.
+    #[inline]
+    pub(crate) fn note_reading(&self) -> bool {
+        !self.is_being_read.load(Ordering::Relaxed) && !self.is_being_read.swap(true, Ordering::Relaxed)
     }
 
-    /// The credit that does not wait for half a window. It is 0 bytes while the application is within one run.
+    /// The credit that does not wait for half a window. It may be 0 bytes, and then only shows that the application reads.
     pub(crate) fn credit_at_tick(&self) -> Option<Control> {
         if self.is_being_read.swap(false, Ordering::Relaxed) {
             return self.flush_credit().or(Some(Control::DeliverCredit { subscription: self.number, bytes: 0 }));
@@ -353,6 +381,12 @@ fn wake(mut state: parking_lot::MutexGuard<'_, InboxState>) {
 impl InboxState {
     /// Appends an item. Adjacent gap markers are merged, so that they cannot pile up while no runs arrive.
     fn push(&mut self, item: InboxItem) {
+        if let Some(latest) = &mut self.latest {
+            return latest.push(item, clock::now());
+        }
+        if let InboxItem::Run(run) = &item {
+            self.queued += run.entries.len() as u64;
+        }
         match (self.queue.back_mut(), item) {
             (Some(InboxItem::Lagged(before)), InboxItem::Lagged(missed)) => *before = before.saturating_add(missed),
             (Some(InboxItem::Resumed), InboxItem::Resumed) => {}

@@ -186,6 +186,7 @@ pub mod hooks;
 mod in_place;
 mod inbox;
 mod json;
+mod latest;
 mod lifecycle;
 mod liveness;
 mod login;

@@ -50,6 +50,7 @@ impl Shared {
             state.node = Some(welcome.node);
             state.sends_json = !welcome.features.contains(sinew_wire::Features::RELEASE_0_3_0);
             state.sends_large_parts = welcome.features.contains(sinew_wire::Features::LARGE_PARTS);
+            state.reports_replaced = welcome.features.contains(sinew_wire::Features::RELEASE_0_3_0);
             state.streams.set_json_limit(state.sends_json.then_some(state.limits.for_streams().payload));
             state.streams.attach();
             let window = state.link_window();

@@ -235,6 +235,11 @@ impl Shared {
         self.room.notify_one();
     }
 
+    pub(crate) fn on_pause_credit(&self, pattern: &str, bytes: u64) {
+        self.state.lock().pauses.add_credit(pattern, bytes);
+        self.pauses_changed.notify_waiters();
+    }
+
     /// Publishes now, or fails with [`PublishError::Full`].
     pub(crate) fn try_publish(&self, publication: &Publication<'_>) -> Result<(), PublishError> {
         let published = self.with(|state| state.append_now(publication))?;
@@ -317,6 +322,7 @@ impl State {
             self.batch.append(publication.topic, publication.options, self.next_seq, entry);
             self.next_seq += 1;
             self.window.spend(len);
+            self.pauses.spend(publication.topic, len);
             self.confirmations.publish(len, has_result);
             self.unyielded += len;
         }

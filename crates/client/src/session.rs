@@ -412,7 +412,10 @@ impl Handler for FrameHandler {
     }
 
     fn batch_done(&mut self) {
-        self.touched.drain(..).for_each(|inbox| inbox.wake());
+        for inbox in self.touched.drain(..) {
+            inbox.wake();
+            self.shared.settle_latest(&inbox);
+        }
     }
 }
 
@@ -469,6 +472,7 @@ impl FrameHandler {
             Control::Paused { patterns } => {
                 self.shared.set_pauses(patterns.iter().filter_map(|pattern| Pattern::parse(pattern).ok()).collect());
             }
+            Control::PauseCredit { pattern, bytes } => self.shared.on_pause_credit(&pattern, bytes),
             Control::Storing { nonce } => self.shared.state.lock().store_waits.begin(nonce),
             Control::Stored { nonce } => self.shared.on_stored(nonce),
             Control::Lagged { subscription, missed } => {

@@ -131,6 +131,8 @@ pub(crate) struct State {
     pub(crate) sends_json: bool,
     /// That node splits large data frames for the peers that need it.
     pub(crate) sends_large_parts: bool,
+    /// The node understands [`Control::Replaced`].
+    pub(crate) reports_replaced: bool,
     /// The number of blocked senders.
     pub(crate) waiting: usize,
     /// Entry bytes that have overtaken the first blocked sender.

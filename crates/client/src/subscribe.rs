@@ -104,8 +104,8 @@ impl SubscriptionBuilder {
 
     /// How many bytes of messages may be in transit or unread in this process: from 1 byte to 8 MiB, default 1 MiB.
     ///
-    /// A small window keeps the backlog at the node, where the policy can replace old messages with new ones. A large
-    /// window gives more throughput on a link with high latency.
+    /// A large window gives more throughput on a link with high latency. With [`Policy::Latest`], the newest unread
+    /// messages of all topics may take up to eight windows.
     pub const fn window(mut self, bytes: u64) -> Self {
         self.window = bytes;
         self

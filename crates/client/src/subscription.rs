@@ -64,7 +64,7 @@ pub enum RunEvent {
 /// when the node ends the subscription. [`Subscription::end_reason`] says why.
 ///
 /// An unread subscription buffers one [window](crate::SubscriptionBuilder::window) in this process. Further messages
-/// queue at the node, under the subscription's policy. A subscription keeps the client connected.
+/// queue at the node, under the subscription's policy. [`Policy::Latest`] applies in this process too. A subscription keeps the client connected.
 ///
 /// Dropping it unsubscribes, and the unread messages of a [queue group](crate::SubscriptionBuilder::queue_group) member
 /// go to the other members. [`Client::close`] hands them over too. If the group has no other member, they can still be
@@ -78,11 +78,13 @@ pub struct Subscription {
     ended: bool,
     /// How many unread runs `stop` has confirmed already. They are the first ones in `current` and `local`.
     confirmed: usize,
+    /// The bytes of `current` whose credit has returned ahead of the rest.
+    credited: usize,
 }
 
 impl Subscription {
     pub(crate) const fn new(client: Client, inbox: Arc<Inbox>) -> Self {
-        Self { inbox, client, local: VecDeque::new(), current: None, ended: false, confirmed: 0 }
+        Self { inbox, client, local: VecDeque::new(), current: None, ended: false, confirmed: 0, credited: 0 }
     }
 
     /// The pattern that was subscribed to.
@@ -170,12 +172,13 @@ impl Subscription {
         self.inbox.take_all(&mut self.local);
         let queued =
             self.local.iter().filter_map(|item| if let InboxItem::Run(data) = item { Some(data) } else { None });
-        let mut bytes = 0;
+        let (mut bytes, mut credited) = (0, std::mem::take(&mut self.credited));
         for data in self.current.iter().map(|run| &run.data).chain(queued).skip(self.confirmed) {
-            self.confirm(data);
+            self.confirm(data, std::mem::take(&mut credited));
             self.confirmed += 1;
             bytes += data.entries.len() as u64;
         }
+        self.shared().settle_latest(&self.inbox);
         // The node may have granted a smaller window than requested, so return even a small remainder.
         self.shared().with(|state| self.inbox.flush_credit().map(|credit| state.send_if_up(&credit)));
         bytes
@@ -207,7 +210,7 @@ impl Subscription {
         match *membership {
             Membership::Reading { .. } => {
                 let polled = poll(self, cx);
-                let (link, offset) = self.current.as_ref().map_or((0, 0), |run| (run.data.link, run.offset as u64));
+                let (link, offset) = self.uncredited().unwrap_or_default();
                 *membership = Membership::Reading { link, offset };
                 polled
             }
@@ -268,13 +271,29 @@ impl Subscription {
         Poll::Ready(Some(RunEvent::Run(run)))
     }
 
-    /// A slow reader may need minutes for half a window. Without earlier credit, the node would take it for stopped,
-    /// and drop messages instead of blocking their publishers.
+    /// A slow reader may need minutes for half a window, or for one run. Without earlier credit, the node would take it
+    /// for stopped, and the publishers would see no progress.
     #[inline]
-    fn note_reading(&self) {
+    fn note_reading(&mut self) {
         if self.inbox.options.policy == Policy::Block && (self.current.is_some() || !self.local.is_empty()) {
-            self.inbox.note_reading();
+            if self.inbox.note_reading() {
+                self.credit_unfinished_run();
+            }
             self.shared().return_credit_soon();
+        }
+    }
+
+    /// The link of the unfinished run, and the bytes that were read from it and have not been credited.
+    fn uncredited(&self) -> Option<(u64, u64)> {
+        self.current.as_ref().map(|run| (run.data.link, (run.offset - self.credited) as u64))
+    }
+
+    #[cold]
+    fn credit_unfinished_run(&mut self) {
+        let Some((link, bytes)) = self.uncredited().filter(|_| self.confirmed == 0) else { return };
+        self.credited += bytes as usize;
+        if let Some(credit) = self.inbox.consume(link, bytes) {
+            self.shared().urgent(link, &credit);
         }
     }
 
@@ -288,7 +307,9 @@ impl Subscription {
             }
             // A stream that is always ready must not starve other tasks.
             let progress = ready!(tokio::task::coop::poll_proceed(cx));
-            match self.inbox.take(&mut self.local, cx) {
+            let polled = self.inbox.take(&mut self.local, cx);
+            self.shared().settle_latest(&self.inbox);
+            match polled {
                 InboxPoll::Items => progress.made_progress(),
                 InboxPoll::Nothing(credit) => {
                     if let Some((link, credit)) = credit {
@@ -330,16 +351,17 @@ impl Subscription {
         if self.confirmed > 0 {
             self.confirmed -= 1;
         } else {
-            self.confirm(&run.data);
+            let credited = std::mem::take(&mut self.credited);
+            self.confirm(&run.data, credited);
         }
     }
 
-    fn confirm(&self, data: &RunData) {
+    fn confirm(&self, data: &RunData, credited: usize) {
         let shared = self.client.shared();
         if data.ack != 0 {
             shared.urgent(data.link, &Control::DeliverAck { token: data.ack });
         }
-        if let Some(credit) = self.inbox.consume(data.link, data.entries.len() as u64) {
+        if let Some(credit) = self.inbox.consume(data.link, (data.entries.len() - credited) as u64) {
             shared.urgent(data.link, &credit);
         } else if self.inbox.is_member() {
             shared.return_credit_soon();
@@ -349,13 +371,7 @@ impl Subscription {
 
 impl Drop for Subscription {
     fn drop(&mut self) {
-        // Return the credit for the messages already read from an unfinished run.
-        if let Some(run) = &self.current
-            && self.confirmed == 0
-            && let Some(credit) = self.inbox.consume(run.data.link, run.offset as u64)
-        {
-            self.shared().urgent(run.data.link, &credit);
-        }
+        self.credit_unfinished_run();
         self.shared().unsubscribe(&self.inbox);
         self.shared().count_if_resuming(self.inbox.abandon(SubscribeError::Closed));
     }
@@ -401,6 +417,27 @@ impl Shared {
                 state.batch.control(&Control::Unsubscribe { subscription: inbox.number });
             }
         });
+    }
+
+    /// With the policy `latest`, returns the credit that is due, and tells the node of replaced messages.
+    #[inline]
+    pub(crate) fn settle_latest(&self, inbox: &Inbox) {
+        if inbox.options.policy != Policy::Latest {
+            return;
+        }
+
+        let Some((link, frames)) = inbox.take_dues() else { return };
+        let is_understood = self.state.lock().reports_replaced;
+        for frame in frames {
+            match frame {
+                Control::Replaced { token: 0, .. } if !is_understood => continue,
+                // A publisher waits for this token, and a node of release 0.2.0 knows only this way to drop it.
+                Control::Replaced { token, messages } if !is_understood => {
+                    self.urgent(link, &Control::Expired { token, messages })
+                }
+                frame => self.urgent(link, &frame),
+            };
+        }
     }
 
     fn count_if_resuming(&self, was: Phase) {

@@ -9,6 +9,7 @@ import type { Link } from '../core/link.js';
 import { cancelled, type ErrorCode, invalid, refused, SinewError } from '../errors.js';
 import { checkSize, encodeEntry, entryForNode } from '../payload.js';
 import { traced } from '../trace.js';
+import { textAt } from '../wire/bytes.js';
 import { type ControlOf, LAST_PING } from '../wire/control.js';
 import { ACKED, beginRun, endRun, type Entry, entrySize, REPORT, writeEntry } from '../wire/runs.js';
 import { HIGH, LOW, REQUIRE_SUBSCRIBERS, RETAIN } from '../wire/runs.js';
@@ -72,6 +73,18 @@ export function checkEntry({ payload, headers }: Entry, welcome: Welcome): void 
   checkSize('the block of headers', headers.length, welcome.maxHeaderBytes);
 }
 
+interface Pause {
+  readonly pattern: string;
+  credit: number;
+}
+
+function matches(pause: Pause, topic: string): boolean {
+  const pattern = pause.pattern.split('.');
+  const tokens = topic.split('.');
+  const fits = pattern.at(-1) === '>' ? tokens.length >= pattern.length : tokens.length === pattern.length;
+  return fits && pattern.every((token, at) => token === tokens[at] || token === '*' || token === '>');
+}
+
 /** Publishes within the node's credit, and keeps track of what the node has confirmed. */
 export class Publisher implements Part {
   readonly #connection: Connection;
@@ -81,8 +94,8 @@ export class Publisher implements Part {
   #run: OpenRun | undefined;
   #credit = 0;
 
-  /** The tokens of the patterns whose subscribers have the policy `block`, and are behind. */
-  #paused: string[][] = [];
+  /** The patterns whose subscribers have the policy `block` and are behind, each with the bytes that may still pass. */
+  #paused: Pause[] = [];
 
   /** The number of the last message. A ping has the number of the message before it, and its pong confirms that. */
   #published = 0;
@@ -108,7 +121,14 @@ export class Publisher implements Part {
     connection.parts.add(this);
 
     connection.onControl('PublishCredit', ({ bytes }) => (this.#credit += bytes));
-    connection.onControl('Paused', ({ patterns }) => (this.#paused = patterns.map((pattern) => pattern.split('.'))));
+    connection.onControl('Paused', ({ patterns }) => {
+      this.#paused = patterns.map(
+        (pattern) => this.#paused.find((pause) => pause.pattern === pattern) ?? { pattern, credit: 0 },
+      );
+    });
+    connection.onControl('PauseCredit', ({ pattern, bytes }) => {
+      for (const pause of this.#paused) if (pause.pattern === pattern) pause.credit += bytes;
+    });
     connection.onControl('Pong', ({ nonce }) => {
       this.#confirmed = this.#pings.get(nonce) ?? this.#confirmed;
       this.#pings.delete(nonce);
@@ -262,11 +282,7 @@ export class Publisher implements Part {
   }
 
   #isPaused(topic: string): boolean {
-    return this.#paused.some((pattern) => {
-      const tokens = topic.split('.');
-      const fits = pattern.at(-1) === '>' ? tokens.length >= pattern.length : tokens.length === pattern.length;
-      return fits && pattern.every((token, at) => token === tokens[at] || token === '*' || token === '>');
-    });
+    return this.#paused.some((pause) => pause.credit <= 0 && matches(pause, topic));
   }
 
   /** The next flush fails with the first problem. */
@@ -295,6 +311,7 @@ export class Publisher implements Part {
     const isPlain = flags === 0 && ttlMs === 0;
     this.#published++;
     this.#credit -= size;
+    for (const pause of this.#paused) if (matches(pause, textAt(topic))) pause.credit -= size;
 
     let run = this.#run;
     const isLast = run?.topic === topic && run.batch === link.batches && run.end === out.length;

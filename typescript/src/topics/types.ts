@@ -73,7 +73,7 @@ export interface SubscribeOptions extends Lifetime {
   /** The most messages that the node queues. Default: the node's limit. */
   readonly buffer?: number | undefined;
 
-  /** The most bytes in transit or unread in this program, up to 8 MiB. Default: 1 MiB. */
+  /** The most bytes in transit or unread in this program, up to 8 MiB. Default: 1 MiB. `'latest'` holds eight times that. */
   readonly window?: number | undefined;
 }
 

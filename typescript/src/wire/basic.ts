@@ -44,7 +44,7 @@ export const FEATURES = FEATURE_BITS.reduce((bits, bit) => bits | (1n << BigInt(
 /** A node with this feature has all the others too. The client uses no other node. */
 export const RELEASE_020 = 1n << 57n;
 
-/** A node with this feature takes arrays. */
+/** A node with this feature takes arrays, and counts replaced messages. */
 export const RELEASE_030 = 1n << 56n;
 
 /** The feature of a client that reads arrays. For other clients, the node converts them to JSON. */
@@ -169,6 +169,8 @@ export const BASIC_MESSAGES = {
   Stored: [60, { nonce: id64 }],
   NotStored: [61, { topic: text, refusal: refusedRun }],
   Paused: [62, { patterns: list(text) }],
+  PauseCredit: [63, { pattern: text, bytes: u64 }],
+  Replaced: [64, { token: id64, messages: u32 }],
 } as const;
 
 export type Refusal = Value<typeof refusal>;

@@ -377,6 +377,22 @@ pub enum Control {
         /// At most [`Control::MAX_PAUSED`]. An empty list lets all publishes go on.
         patterns: Vec<String>,
     },
+    /// Node to a client with [`crate::Features::RELEASE_0_3_0`]: the subscribers of a [paused](Control::Paused) pattern
+    /// have made progress, so the client may publish a little more on it. The credit ends with the pause.
+    PauseCredit {
+        /// One of the paused patterns.
+        pattern: String,
+        /// Entry bytes, which add to the earlier ones. One message may overdraw them.
+        bytes: u64,
+    },
+    /// Client to a node with [`crate::Features::RELEASE_0_3_0`]: under the policy `latest`, the client has replaced
+    /// unread messages with newer ones.
+    Replaced {
+        /// The token of their run, which this settles, or 0.
+        token: u64,
+        /// How many.
+        messages: u32,
+    },
 }
 
 impl Control {
@@ -449,6 +465,7 @@ impl Control {
             Self::WatchServices { prefix, .. } => check_prefix(prefix),
             Self::PublishDenied { topic, .. } | Self::NotStored { topic, .. } => crate::label::check_topic(topic),
             Self::Paused { patterns } => check_paused(patterns),
+            Self::PauseCredit { pattern, .. } => crate::label::check_topic(pattern),
             Self::Nodes(nodes) => NodeAddresses::validate_all(nodes),
             _ => Ok(()),
         }

@@ -169,6 +169,18 @@ pub enum MeshControl {
         /// At most [`crate::Control::MAX_PAUSED`]. They replace those of the earlier hold.
         patterns: Vec<String>,
     },
+    /// To a node with [`crate::Features::RELEASE_0_3_0`]: the subscribers of a pattern in a
+    /// [hold](MeshControl::HoldPatterns) have made progress, so more runs may pass. The credit ends with the hold.
+    HoldCredit {
+        /// The publisher.
+        publisher: PeerId,
+        /// Its instance.
+        instance: u64,
+        /// One of the patterns of the hold.
+        pattern: String,
+        /// Entry bytes, which add to the earlier ones. One run may overdraw them.
+        bytes: u64,
+    },
 }
 
 impl MeshControl {
@@ -193,6 +205,7 @@ impl MeshControl {
                 return group.as_deref().map_or(Ok(()), check_group);
             }
             Self::Every { patterns } => return patterns.iter().try_for_each(|(pattern, _)| check_topic(pattern)),
+            Self::HoldCredit { pattern, .. } => return check_topic(pattern),
             Self::HoldPatterns { patterns, .. } => return crate::control::check_paused(patterns),
             _ => return Ok(()),
         };

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use sinew_client::{AppError, Client, Error, Policy, Procedure, Serving};
+use tokio::time::timeout;
 
 use crate::PATIENCE;
 use crate::soon::soon;
@@ -131,4 +132,47 @@ async fn a_slow_reader_with_backpressure_loses_nothing() -> Result<(), Error> {
         Ok(())
     };
     tokio::try_join!(source, sink).map(drop)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_reader_with_backpressure_makes_no_publish_wait_long() -> Result<(), Error> {
+    let (node, client) = embedded(|_| {}).await;
+    let mut messages = client.subscription("rows").policy(Policy::Block).buffer(8).subscribe().await?.messages();
+    let publisher = node.client().await?;
+
+    let sink = async {
+        for _ in 0..100 {
+            messages.next().await.expect("is open");
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        }
+    };
+    let source = async {
+        while let Ok(published) = timeout(Duration::from_secs(3), publisher.publish("rows", [0; 1_000])).await {
+            published.expect("is published");
+        }
+    };
+    tokio::select! {
+        () = sink => Ok(()),
+        () = source => panic!("a publish has waited for 15 reads"),
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_reader_with_the_policy_latest_gets_recent_values() -> Result<(), Error> {
+    let (node, client) = embedded(|_| {}).await;
+    let mut slow = client.subscription("level").policy(Policy::Latest).subscribe().await?.messages();
+    let mut fast = client.subscription("level").policy(Policy::Latest).subscribe().await?.messages();
+    let publisher = node.client().await?;
+
+    // Three windows pass between two slow reads.
+    for round in 1..=3 {
+        for _ in 0..100 {
+            publisher.publish("level", vec![0; 32 << 10]).await?;
+            fast.next().await.expect("is open");
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        let seq = slow.next().await.expect("is open").seq();
+        assert!(seq + 6 >= round * 100, "{seq} in round {round}");
+    }
+    Ok(())
 }

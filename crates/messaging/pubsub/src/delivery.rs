@@ -298,7 +298,7 @@ impl Delivery {
         for blocked in std::mem::take(&mut self.blocked) {
             match blocked {
                 Blocked::Queue(subscription, slice) if subscription.is_closed() => {
-                    self.hub.reassign(subscription.group(), slice);
+                    self.hub.hand_over(&subscription, slice);
                 }
                 Blocked::Queue(subscription, slice) if give_up => subscription.give_up(slice),
                 Blocked::Queue(subscription, slice) => self.offer(&subscription, slice),

@@ -15,6 +15,7 @@ use crate::node::Remote;
 use crate::node_queue::Forwarded;
 use crate::route::Route;
 use crate::run::Slice;
+use crate::subscriber::Load;
 use crate::subscription::Subscription;
 
 /// The key of a subscription in [`Hub::group_members`]. The subscription keeps its client alive, so the address is
@@ -59,22 +60,44 @@ impl Hub {
 
     /// Moves the messages of a silent member to the rest of its group, on the topics that have a responsive member.
     fn redistribute(&self, silent: &Subscription) {
-        let Some(name) = silent.group() else { return };
-        let is_responsive = |topic: &Topic| self.route(topic).group(name).is_some_and(|group| group.is_responsive());
-        let topics: HashSet<Topic> = silent.topics().into_iter().filter(is_responsive).collect();
+        let topics: HashSet<Topic> =
+            silent.topics().into_iter().filter(|topic| self.has_responsive_heir(silent, topic)).collect();
         if !topics.is_empty() {
             for share in silent.release_shares(&topics) {
-                self.give_to_group(name, share, DropReason::SubscriberGone);
+                self.hand_over(silent, share);
             }
         }
     }
 
-    /// Whether a group has a member for any topic of a slice.
-    pub(crate) fn has_member(&self, group: &str, slice: &Slice) -> bool {
-        slice.clone().split_topics().any(|part| self.route(&part.to_topic()).group(group).is_some())
+    /// Whether the queue group of `member` has a responsive member for a topic.
+    pub(crate) fn has_responsive_heir(&self, member: &Subscription, topic: &Topic) -> bool {
+        let Some(name) = member.group() else { return false };
+        self.siblings.sample(member, topic.as_str()).iter().any(|sibling| sibling.load() < Load::SILENT)
+            || self.route(topic).group(name).is_some_and(|group| group.is_responsive())
     }
 
-    /// Hands a slice of a closed subscription to another member of its queue group, if there is one.
+    /// Whether the queue group of a member that has left has a member for any topic of a slice.
+    pub(crate) fn has_heir(&self, left: &Subscription, slice: &Slice) -> bool {
+        let Some(name) = left.group() else { return false };
+        slice.clone().split_topics().any(|part| {
+            !self.siblings.sample(left, part.first_topic()).is_empty()
+                || self.route(&part.to_topic()).group(name).is_some()
+        })
+    }
+
+    /// Hands a slice of a closed or silent subscription to another member of its queue group, if there is one.
+    pub(crate) fn hand_over(&self, from: &Subscription, slice: Slice) {
+        let Some(name) = from.group() else { return self.reassign(None, slice) };
+        for part in slice.split_topics() {
+            let siblings = self.siblings.sample(from, part.first_topic());
+            let mut with_room = siblings.iter().filter(|sibling| sibling.load() < Load::FULL);
+            if let Some(rest) = with_room.try_fold(part, |rest, sibling| sibling.fill(rest)) {
+                self.give_on_topic(name, rest, DropReason::SubscriberGone);
+            }
+        }
+    }
+
+    /// As [`Self::hand_over`], if only the subscription's group is known.
     pub(crate) fn reassign(&self, group: Option<&Arc<str>>, slice: Slice) {
         match group {
             Some(name) => self.give_to_group(name, slice, DropReason::SubscriberGone),

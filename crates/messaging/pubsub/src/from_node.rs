@@ -64,7 +64,8 @@ const IDLE_SEARCH: usize = 64;
 ///
 /// Each remote publisher has its own queue, so one that waits for a slow subscriber does not delay the others. When
 /// that queue reaches [`crate::ForwardConfig::hold_bytes`], the other node is asked to put the publisher *on hold*: to
-/// stop forwarding its runs until it is released. If only some of its runs wait, the hold names their patterns.
+/// stop forwarding its runs until it is released. If only some of its runs wait, the hold names their patterns,
+/// and the other node gets credit on each as its subscribers make progress.
 #[derive(Debug)]
 pub struct Inbound {
     hub: Arc<Hub>,
@@ -323,6 +324,11 @@ impl Inbound {
                 let patterns = patterns.map_err(|error| Refusal::InvalidName(error.to_string()))?;
                 self.remote.hold(Origin { peer: publisher, instance }, patterns, now)
             }
+            MeshControl::HoldCredit { publisher, instance, pattern, bytes } => {
+                self.count(0, now);
+                self.remote.add_hold_credit(&Origin { peer: publisher, instance }, &pattern, bytes);
+                Ok(())
+            }
             MeshControl::Release { publisher, instance } => {
                 self.count(0, now);
                 self.remote.release(&Origin { peer: publisher, instance });
@@ -482,6 +488,12 @@ impl Inbound {
 
         if let Some(frame) = source.next_hold(origin, self.hub.shared.forwarding.hold_bytes as u64, now) {
             self.remote.control(frame);
+        }
+        if source.held.is_some() && self.remote.is_current_release() {
+            let (publisher, instance) = (origin.peer, origin.instance);
+            for (pattern, bytes) in source.publisher.take_pause_credit(now) {
+                self.remote.control(MeshControl::HoldCredit { publisher, instance, pattern, bytes });
+            }
         }
 
         let deadline = source.publisher.deadline().into_iter().chain(source.held.as_ref().map(|(at, _)| *at)).min();

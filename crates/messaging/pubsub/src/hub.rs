@@ -32,6 +32,7 @@ use crate::route::{Interested, Route};
 use crate::route_cache::RouteTotals;
 use crate::run::Origin;
 use crate::shard::{LockedRoute, Shard};
+use crate::siblings::Siblings;
 use crate::sightings::Sightings;
 use crate::stored::intake::Intake;
 use crate::subscriber::Shared;
@@ -86,6 +87,7 @@ pub(crate) struct Hub {
     pub(crate) suspended: Mutex<Suspended>,
     /// The local members of queue groups, by the address of their `ClientState` and their key.
     pub(crate) group_members: Mutex<BTreeMap<(usize, u64), Arc<Subscription>>>,
+    pub(crate) siblings: Siblings,
 }
 
 /// The suspended subscriptions of a node, by client and subscription number.
@@ -190,6 +192,7 @@ impl PubSub {
             marks: Mutex::default(),
             suspended: Mutex::new(Suspended { subscriptions: LruCache::unbounded(), has_sweeper: false }),
             group_members: Mutex::default(),
+            siblings: Siblings::default(),
         }))
     }
 

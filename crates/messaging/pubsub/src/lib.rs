@@ -69,6 +69,7 @@ mod session;
 mod shard;
 mod shared_queue;
 mod shortfall;
+mod siblings;
 mod sightings;
 mod stored;
 mod subscribe;

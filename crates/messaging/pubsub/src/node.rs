@@ -234,16 +234,15 @@ impl Remote {
             self.after_push(guard);
             return None;
         }
-        state.count_past_hold(&item, OnHold::count);
         let acked = item.slice.is_acked();
         if !acked && (!item.to.waits || state.backlog.lagging) {
+            state.count_past_hold(&item, OnHold::count);
             self.push_locked(state, item);
             self.after_push(guard);
             return None;
         }
         let rest = self.fill_locked(state, item);
-        if let Some(rest) = &rest {
-            state.count_past_hold(rest, OnHold::uncount);
+        if rest.is_some() {
             state.backlog.waiters.add(waiter);
         }
         self.after_push(guard);
@@ -268,7 +267,8 @@ impl Remote {
 
     fn fill_locked(&self, state: &mut State, item: Forwarded) -> Option<Forwarded> {
         self.prepare_for(state, &item);
-        state.queue.push_waiting(item).err()
+        state.count_past_hold(&item, OnHold::count);
+        state.queue.push_waiting(item).err().inspect(|rest| state.count_past_hold(rest, OnHold::uncount))
     }
 
     fn push_locked(&self, state: &mut State, item: Forwarded) {

@@ -133,7 +133,7 @@ impl SessionQueue {
         }
         // A report that has waited for this session now waits for the next one.
         let is_counted = confirm.is_none() || slice.is_acked();
-        self.pubsub.0.reassign(ended.group(), if is_counted { slice.requeued() } else { slice });
+        self.pubsub.0.hand_over(ended, if is_counted { slice.requeued() } else { slice });
     }
 
     /// Prepares popped shares for being kept until the client has acknowledged them. `None` if memory is short.
@@ -144,8 +144,7 @@ impl SessionQueue {
 
     /// Whether the queue group of `member` has a responsive member for the first message of a share.
     pub fn has_successor(&self, member: &Subscription, share: &Slice) -> bool {
-        let route = self.pubsub.0.route(&share.to_topic());
-        member.group().and_then(|name| route.group(name)).is_some_and(|group| group.is_responsive())
+        self.pubsub.0.has_responsive_heir(member, &share.to_topic())
     }
 
     /// Gives a message that the client has got and not acknowledged to a member of its queue group. `confirm` is its
@@ -154,7 +153,7 @@ impl SessionQueue {
         if let Some((token, left)) = confirm {
             self.client.recall(token, left);
         }
-        self.pubsub.0.reassign(member.group(), share.requeued());
+        self.pubsub.0.hand_over(member, share.requeued());
     }
 
     /// Makes it the queue of an MQTT session, in which level fire never takes the place of another level.

@@ -193,6 +193,7 @@ impl PubSub {
         for shard in self.0.shards_of(subscription.pattern()) {
             shard.insert(&subscription, former.as_deref(), is_stale, now);
         }
+        hub.siblings.add(&subscription);
         // Announce it only now: other nodes forward to it as soon as they know of it.
         hub.interest.add(&subscription);
         if let Some(former) = former {
@@ -255,8 +256,8 @@ impl PubSub {
     pub fn leave_group(&self, subscription: &Arc<Subscription>) -> Option<u64> {
         let unsent = subscription.stop_sending();
         let untaken = self.uninstall(subscription, CloseCause::Unsubscribed);
-        let is_last = |name: &Arc<str>| !untaken.iter().any(|slice| self.0.has_member(name, slice));
-        let are_stranded = !untaken.is_empty() && subscription.group().is_some_and(is_last);
+        let has_heir = || untaken.iter().any(|slice| self.0.has_heir(subscription, slice));
+        let are_stranded = !untaken.is_empty() && subscription.group().is_some() && !has_heir();
 
         self.pass_on(subscription, untaken);
         are_stranded.then_some(unsent)
@@ -275,7 +276,7 @@ impl PubSub {
 
     fn pass_on(&self, subscription: &Subscription, untaken: Vec<Slice>) {
         for slice in untaken {
-            self.0.reassign(subscription.group(), slice);
+            self.0.hand_over(subscription, slice);
         }
         self.count_ended();
     }
@@ -325,6 +326,7 @@ impl PubSub {
         self.release_inbox(subscription);
         if subscription.group().is_some() {
             self.0.group_members.lock().remove(&member_key(&subscription.client, subscription.key));
+            self.0.siblings.remove(subscription);
         }
         self.0.demand_changed(subscription.pattern());
         subscription.close(cause)

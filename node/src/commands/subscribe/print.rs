@@ -1,13 +1,14 @@
 //! Messages on standard output.
 
 use std::io::{self, IsTerminal};
+use std::time::{Duration, Instant};
 
 use futures::{FutureExt, Stream, StreamExt};
 use humantime::Rfc3339Timestamp;
 use serde::{Serialize, Serializer};
 use serde_json::json;
 use sinew_client::streams::StoredMessage;
-use sinew_client::{Event, Headers, Message, PeerId, Run, RunEvent, SubscribeError};
+use sinew_client::{Event, Headers, Message, PeerId, Policy, Run, RunEvent, SubscribeError};
 use sinew_mqtt::names::to_mqtt;
 use sinew_wire::arrays;
 
@@ -17,11 +18,14 @@ use crate::commands::payload::{MAX_JSON, Payload, headers};
 use crate::exit::{Code, failure};
 use crate::human;
 use crate::output::Output;
-use crate::stdout::{Stdout, is_appended};
+use crate::stdout::{Stdout, is_appended, is_pipe, pipe_emptied};
 use crate::template::{Part, timestamp};
 
 /// Why a command fails after [`Printer::has_skipped`].
 pub(super) const SKIPPED: &str = "the output is incomplete, because JSON cannot hold the arrays of some messages";
+
+/// A reader that takes longer than this to empty the pipe is slow.
+const SLOW_READ: Duration = Duration::from_millis(10);
 
 /// The output format of a message.
 #[derive(Debug)]
@@ -106,6 +110,10 @@ pub(super) struct Printer {
     count: u64,
     /// Whether a message was left out, because JSON cannot hold its arrays.
     pub(super) has_skipped: bool,
+    /// With the policy `latest` and a pipe, the most messages in one write.
+    batch: Option<usize>,
+    /// The messages since the last write.
+    unwritten: usize,
 }
 
 impl Printer {
@@ -128,6 +136,8 @@ impl Printer {
             left,
             count: left.unwrap_or(0),
             has_skipped: false,
+            batch: (Policy::from(subscribe.policy) == Policy::Latest && is_pipe()).then_some(1),
+            unwritten: 0,
         }
     }
 
@@ -141,6 +151,8 @@ impl Printer {
             left: None,
             count: 0,
             has_skipped: false,
+            batch: None,
+            unwritten: 0,
         }
     }
 
@@ -169,7 +181,7 @@ impl Printer {
                 Some(event) => event,
                 // Flush before waiting for more.
                 None => {
-                    self.out.write().await?;
+                    self.write().await?;
                     events.next().await
                 }
             };
@@ -181,9 +193,22 @@ impl Printer {
                 }
                 None => return Err(failure(Code::CannotConnect, "the connection is lost")),
             }
-            if self.out.is_full() {
-                self.out.write().await?;
+            if self.out.is_full() || (!self.is_done() && self.batch.is_some_and(|batch| self.unwritten >= batch)) {
+                self.write().await?;
             }
+        }
+        Ok(())
+    }
+
+    /// Nothing replaces a message in a pipe. So with the policy `latest`, further messages stay in their subscription
+    /// until the pipe is empty, and a slow reader gets one at a time.
+    async fn write(&mut self) -> io::Result<()> {
+        self.out.write().await?;
+        let written = std::mem::take(&mut self.unwritten);
+        if self.batch.is_some() && written > 0 {
+            let began = Instant::now();
+            pipe_emptied().await?;
+            self.batch = Some(if began.elapsed() < SLOW_READ { 2 * written } else { 1 });
         }
         Ok(())
     }
@@ -258,6 +283,7 @@ impl Printer {
     }
 
     fn message(&mut self, message: Fields<'_>) -> io::Result<()> {
+        self.unwritten += 1;
         if self.is_done() || !arrays::is_marked(message.headers.as_bytes()) {
             return self.put(message);
         }

@@ -90,9 +90,11 @@ const fn place(control: &Control) -> usize {
         Control::Stored { .. } => 60,
         Control::NotStored { .. } => 61,
         Control::Paused { .. } => 62,
+        Control::PauseCredit { .. } => 63,
+        Control::Replaced { .. } => 64,
     }
 }
-const CONTROLS: usize = 63;
+const CONTROLS: usize = 65;
 
 fn controls() -> Vec<(Control, &'static str)> {
     let hello = Hello {
@@ -400,6 +402,11 @@ fn controls() -> Vec<(Control, &'static str)> {
             Control::Paused { patterns: vec!["a".to_owned()] },
             "15000000 01 3e000000 0100000000000000 0100000000000000 61",
         ),
+        (
+            Control::PauseCredit { pattern: "a".to_owned(), bytes: 7 },
+            "15000000 01 3f000000 0100000000000000 61 0700000000000000",
+        ),
+        (Control::Replaced { token: 7, messages: 2 }, "10000000 01 40000000 0700000000000000 02000000"),
     ]
 }
 

@@ -24,6 +24,7 @@ const fn mesh_place(control: &MeshControl) -> usize {
         MeshControl::Question { .. } => 15,
         MeshControl::Answer { .. } => 16,
         MeshControl::HoldPatterns { .. } => 17,
+        MeshControl::HoldCredit { .. } => 18,
     }
 }
 
@@ -83,6 +84,11 @@ fn mesh_frames() {
             "3d000000 05 11000000 abababababababababababababababababababababababababababababababab 0400000000000000 \
              0100000000000000 0100000000000000 61",
         ),
+        (
+            MeshControl::HoldCredit { publisher, instance: 4, pattern: "a".into(), bytes: 7 },
+            "3d000000 05 12000000 abababababababababababababababababababababababababababababababab 0400000000000000 \
+             0100000000000000 61 0700000000000000",
+        ),
     ];
     for (place, (control, golden)) in golden.into_iter().enumerate() {
         assert_eq!(mesh_place(&control), place);
@@ -91,5 +97,5 @@ fn mesh_frames() {
         assert_eq!(hex(&frame), hex(&unhex(golden)), "{control:?}");
         assert_eq!(MeshControl::decode(&frame[HEADER_LEN..]), Ok(control));
     }
-    assert!(MeshControl::decode(&[18, 0, 0, 0]).is_err(), "a variant has no golden bytes");
+    assert!(MeshControl::decode(&[19, 0, 0, 0]).is_err(), "a variant has no golden bytes");
 }

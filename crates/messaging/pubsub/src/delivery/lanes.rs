@@ -12,9 +12,15 @@ use sinew_wire::Control;
 
 use super::blocked::Blocked;
 use crate::node::Remote;
-use crate::run::Slice;
+use crate::run::{Origin, Slice};
 use crate::subscriber::Shared;
 use crate::subscription::Subscription;
+
+/// A paused publisher gets credit at most this often. The short pauses for a fast subscriber end without any.
+const CREDIT_EVERY: Duration = Duration::from_millis(100);
+
+/// A paused publisher gets one byte of credit for this many that leave a lane, so that the lane still shrinks.
+const DRAINED_PER_CREDIT: usize = 2;
 
 #[derive(Debug, Default)]
 pub(super) struct Lanes {
@@ -30,6 +36,8 @@ pub(super) struct Lanes {
     are_full: bool,
     due: Option<Instant>,
     paused: Vec<Pattern>,
+    /// During a pause, the earliest time for the next credit.
+    credit_at: Option<Instant>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -48,7 +56,8 @@ pub(super) struct Lane {
     bytes: usize,
     /// When the subscriber last made room.
     pub(super) progressed: Instant,
-    is_paused: bool,
+    /// Set while it pauses its pattern: the bytes that have left it, and have not been turned into credit.
+    drained: Option<usize>,
 }
 
 /// Counts a run's bytes until its last part has left.
@@ -113,7 +122,7 @@ impl Lanes {
 
     pub(super) fn push(&mut self, key: Key, pattern: Pattern, part: Blocked, run: Arc<ParkedRun>, now: Instant) {
         let opened = run.number;
-        let new = || Lane { pattern, opened, parts: VecDeque::new(), bytes: 0, progressed: now, is_paused: false };
+        let new = || Lane { pattern, opened, parts: VecDeque::new(), bytes: 0, progressed: now, drained: None };
         self.by_key.entry(key).or_insert_with(new).push_back(part, run);
     }
 
@@ -121,9 +130,9 @@ impl Lanes {
     pub(super) fn review(&mut self, mut paused: Vec<Pattern>, shared: &Shared) -> bool {
         self.by_key.retain(|_, lane| !lane.parts.is_empty());
         for lane in self.by_key.values_mut() {
-            let least = shared.forwarding.hold_bytes / if lane.is_paused { 2 } else { 1 };
-            lane.is_paused = lane.bytes >= least;
-            paused.extend(lane.is_paused.then(|| lane.pattern.clone()));
+            let least = shared.forwarding.hold_bytes / if lane.drained.is_some() { 2 } else { 1 };
+            lane.drained = (lane.bytes >= least).then_some(lane.drained.unwrap_or(0));
+            paused.extend(lane.drained.map(|_| lane.pattern.clone()));
         }
 
         // Like every queue, the lanes may not use more memory than remains free.
@@ -135,13 +144,42 @@ impl Lanes {
         paused.sort_unstable_by(|one, other| one.as_str().cmp(other.as_str()));
         paused.dedup();
         paused.truncate(Control::MAX_PAUSED);
+        self.credit_at = self.credit_at.filter(|_| !paused.is_empty());
         std::mem::replace(&mut self.paused, paused) != self.paused
+    }
+
+    /// The credit that is due on the paused patterns. On each, the slowest of the lanes and the other nodes decides.
+    pub(super) fn take_credit(&mut self, origin: &Origin, now: Instant) -> Vec<(String, u64)> {
+        let mut credit = Vec::new();
+        if self.paused.is_empty() || now < *self.credit_at.get_or_insert(now + CREDIT_EVERY) {
+            return credit;
+        }
+
+        for pattern in &self.paused {
+            let lanes = self.by_key.values_mut().filter(|lane| lane.pattern == *pattern);
+            let drained: Vec<_> = lanes.filter_map(|lane| lane.drained.as_mut()).collect();
+            let here = drained.iter().map(|bytes| **bytes / DRAINED_PER_CREDIT);
+            let elsewhere = self.holders.iter().filter_map(|remote| remote.take_hold_credit(origin, pattern, 0));
+            let Some(bytes @ 1..) = here.chain(elsewhere).min() else { continue };
+
+            drained.into_iter().for_each(|drained| *drained -= bytes * DRAINED_PER_CREDIT);
+            self.holders.iter().for_each(|remote| _ = remote.take_hold_credit(origin, pattern, bytes));
+            credit.push((pattern.to_string(), bytes as u64));
+            self.credit_at = Some(now + CREDIT_EVERY);
+        }
+        credit
     }
 }
 
 impl Lane {
     pub(super) const fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    /// Notes that the subscriber has made room for `bytes`.
+    pub(super) fn note_progress(&mut self, bytes: usize, now: Instant) {
+        self.progressed = now;
+        self.drained = self.drained.map(|drained| drained.saturating_add(bytes));
     }
 
     /// When the first part times out.

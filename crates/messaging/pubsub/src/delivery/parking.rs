@@ -3,6 +3,9 @@
 //! Such a part is *parked* in the *lane* of that subscriber, and so are all later parts for it, which keeps their order.
 //! Their credit returns at once. In its place, the publisher is asked to *pause* the subscriber's pattern while the
 //! lane is long. A publisher that does not pause fills the lane, and is then blocked as a whole.
+//!
+//! All that was on its way when the pause began ends up in the lane, and a slow subscriber may need minutes for that.
+//! So the publisher does not have to wait for the end of the pause: it gets *credit* as the lane shrinks.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -39,6 +42,11 @@ impl Delivery {
 
     pub(crate) fn paused(&self) -> &[Pattern] {
         self.lanes.paused()
+    }
+
+    /// The bytes that the publisher may now send on paused patterns.
+    pub(crate) fn take_credit(&mut self, origin: &Origin, now: Instant) -> Vec<(String, u64)> {
+        self.lanes.take_credit(origin, now)
     }
 
     pub(crate) fn parked_bytes(&self) -> usize {
@@ -151,7 +159,7 @@ impl Delivery {
             let has_rest = self.has_blocked_parts();
             self.blocked.drain(..).rev().for_each(|rest| lane.push_front(rest, Arc::clone(&run)));
             if lane.bytes() < bytes {
-                lane.progressed = now;
+                lane.note_progress(bytes - lane.bytes(), now);
             }
             if has_rest {
                 return;

@@ -48,6 +48,24 @@ impl Remote {
         wake_all(released.map(|mut held| held.waiters.take()).unwrap_or_default());
     }
 
+    /// Lets more of a publisher's runs pass its hold. Credit for a pattern that is not on hold is ignored.
+    pub(crate) fn add_hold_credit(&self, origin: &Origin, pattern: &str, bytes: u64) {
+        let waiters = self.state.lock().held.get_mut(origin).map(|held| {
+            held.add_credit(pattern, bytes.try_into().unwrap_or(usize::MAX));
+            held.waiters.take()
+        });
+        wake_all(waiters.unwrap_or_default());
+    }
+
+    /// Takes `granted` bytes of the credit that a paused publisher may be given on a pattern, and returns the rest.
+    /// `None` if the publisher does not wait for this node on that pattern.
+    pub(crate) fn take_hold_credit(&self, origin: &Origin, pattern: &Pattern, granted: usize) -> Option<usize> {
+        let mut state = self.state.lock();
+        let credit = state.held.get_mut(origin).filter(|_| !self.is_away())?.ungranted(pattern)?;
+        *credit = credit.saturating_sub(granted);
+        Some(*credit)
+    }
+
     /// See [`OnHold::pass_on`](super::hold::OnHold::pass_on).
     pub(crate) fn pass_hold_on(&self, origin: &Origin, allowance: usize) -> bool {
         self.state.lock().held.get_mut(origin).is_some_and(|held| held.pass_on(allowance))
@@ -61,14 +79,14 @@ impl Remote {
         held.waiters.add(waiter);
         // No publisher waits for a node that is away.
         if !self.is_away() {
-            patterns.extend_from_slice(held.patterns());
+            patterns.extend(held.patterns().cloned());
         }
         true
     }
 
     /// When the node last repeated its hold on the publisher of this run.
     pub(crate) fn hold_renewed(&self, item: &Forwarded) -> Option<Instant> {
-        self.state.lock().hold_of(item)?.renewed
+        self.state.lock().held.get(&*item.slice.run().origin)?.renewed
     }
 
     /// Sends a counted frame.

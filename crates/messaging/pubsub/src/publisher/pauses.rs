@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use sinew_access::Verb;
 use sinew_topic::Pattern;
-use sinew_wire::Control;
+use sinew_wire::{Control, Features};
 
 use super::{Publisher, Sender};
 
@@ -24,6 +24,11 @@ impl Publisher {
         self.delivery.paused()
     }
 
+    /// The bytes that the sender may now send on paused patterns.
+    pub(crate) fn take_pause_credit(&mut self, now: Instant) -> Vec<(String, u64)> {
+        self.delivery.take_credit(&self.origin, now)
+    }
+
     pub(crate) fn parked_bytes(&self) -> u64 {
         self.delivery.parked_bytes() as u64
     }
@@ -38,6 +43,11 @@ impl Publisher {
         if has_changed {
             let patterns = self.paused().iter().map(ToString::to_string).collect();
             client.outgoing.control(&Control::Paused { patterns });
+        }
+        if client.features.contains(Features::RELEASE_0_3_0) {
+            for (pattern, bytes) in self.delivery.take_credit(&self.origin, now) {
+                client.outgoing.control(&Control::PauseCredit { pattern, bytes });
+            }
         }
         while let Some(&(runs, nonce)) = self.late_pongs.front()
             && !self.delivery.has_parked_any_of(runs)

@@ -393,3 +393,26 @@ proptest! {
         prop_assert_eq!(times.len() + lost, sent);
     }
 }
+
+/// Each route that is built takes a step for every member.
+#[tokio::test]
+async fn the_members_of_a_large_group_leave_without_a_new_route_for_each() {
+    for is_dead in [false, true] {
+        let (service, count) = (service(), 1_000);
+        let workers: Vec<_> = (0..count).map(|number| worker(&service, 2 + number as u64)).collect();
+        let members: Vec<_> = workers.iter().map(join).collect();
+        publish(&mut service.client(1), &numbers(0..count), Options::default());
+
+        let built = service.metrics.cache("plan").misses;
+        let before = built.get();
+        for (worker, member) in workers.iter().zip(&members).skip(1) {
+            worker.set_silent(is_dead);
+            assert_eq!(service.hub.leave_group(member), None);
+        }
+        assert!(built.get() - before <= 65, "{} routes", built.get() - before);
+
+        let mut got = workers[0].payloads(1);
+        got.sort_by_key(|number| number.parse::<usize>().ok());
+        assert_eq!(got, numbers(0..count));
+    }
+}

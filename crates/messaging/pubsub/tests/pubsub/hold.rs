@@ -12,7 +12,7 @@ use sinew_pubsub::{ForwardConfig, PubSubConfig, SubscriptionSpec, Wants};
 use sinew_wire::entry::Entry;
 use sinew_wire::forward::{Flags, ForwardHeader, GroupList, Groups};
 use sinew_wire::stream::DURABLE_INSTANCE;
-use sinew_wire::{Control, MeshControl, PeerId, Policy, PublishResult, Refusal};
+use sinew_wire::{Control, Features, MeshControl, PeerId, Policy, PublishResult, Refusal};
 use tokio::sync::Notify;
 
 const PATIENCE: Duration = Duration::from_secs(6);
@@ -185,6 +185,57 @@ async fn a_steady_reader_loses_nothing_however_long_the_hold_lasts() {
             mesh.flow();
         }
         assert_eq!(got, sent, "{group:?}");
+    }
+}
+
+/// The publisher is an SDK that obeys pauses, or a client that can only be blocked.
+#[tokio::test]
+async fn a_publisher_goes_on_while_a_steady_reader_works_off_what_was_in_flight() {
+    for (node, group, can_pause) in
+        [(0, None, true), (1, None, true), (1, Some("workers"), true), (1, None, false), (1, Some("workers"), false)]
+    {
+        let mut mesh = small_hold();
+        mesh.remote(1, 0).set_features(Features::OURS);
+        let slow = mesh.nodes[node].service.client(1);
+        let blocking = slow.subscribe_with(1, "slow", |spec| {
+            tight(spec);
+            spec.group = group.map(Into::into);
+        });
+        let mut sender = mesh.nodes[0].service.client_with(3, Features::OURS);
+        if can_pause {
+            sender.publisher.allow_pauses(1 << 20);
+        }
+        mesh.join();
+
+        let all = numbers(0..100);
+        all[..60].iter().for_each(|payload| sender.publish("slow", &[payload]));
+        mesh.flow();
+
+        // The credit is set during a pause.
+        let (mut sent, mut got, mut credit, mut waited) = (60, Vec::new(), None, 0);
+        while got.len() < all.len() {
+            for seen in sender.read() {
+                credit = match seen {
+                    Seen::Control(Control::Paused { patterns }) => (!patterns.is_empty()).then_some(0),
+                    Seen::Control(Control::PauseCredit { bytes, .. }) => credit.map(|left| left + bytes as i64),
+                    other => panic!("{other:?}"),
+                };
+            }
+            if sent < all.len() && !sender.publisher.is_blocked() && credit.is_none_or(|left| left > 0) {
+                sender.publish_at("slow", &[&all[sent]], Options::default(), mesh.now);
+                (sent, credit, waited) = (sent + 1, credit.map(|left| left - 10), 0);
+            }
+            waited += usize::from(sent < all.len());
+            assert!(waited <= 8, "message {sent} waits: {node} {group:?} {can_pause}");
+
+            got.extend(slow.payloads(1));
+            blocking.grant(10).expect("a message was there");
+            mesh.now = mesh.after(Duration::from_millis(200));
+            mesh.flow();
+            sender.publisher.advance(mesh.now);
+            mesh.flow();
+        }
+        assert_eq!(got, all);
     }
 }
 

@@ -128,6 +128,8 @@ fn leases() -> Vec<Value> {
         json!({ "Stored": { "nonce": 7 } }),
         json!({ "NotStored": { "topic": "orders.new", "refusal": "StoreFull" } }),
         json!({ "Paused": { "patterns": ["frames.>"] } }),
+        json!({ "PauseCredit": { "pattern": "frames.>", "bytes": 8_000 } }),
+        json!({ "Replaced": { "token": 7, "messages": 2 } }),
         json!({ "LeaseVersion": { "version": 8, "age_ms": 90_000 } }),
         json!({ "Reconnected": { "version": 7 } }),
         json!({ "Renew": { "lease": 5 } }),

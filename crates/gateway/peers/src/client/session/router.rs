@@ -205,6 +205,10 @@ impl Session {
                 self.context.metrics.dropped(DropReason::Expired).inc_by(messages.into());
                 self.subscriptions.state.confirm_except(token, messages.into());
             }
+            Control::Replaced { token, messages } => {
+                self.context.metrics.dropped(DropReason::Conflated).inc_by(messages.into());
+                self.subscriptions.state.confirm_except(token, messages.into());
+            }
             Control::Timing(timing) => {
                 if let Some(answer) = self.clock.handle(timing, now) {
                     self.outgoing.control(&answer);
