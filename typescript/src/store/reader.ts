@@ -56,6 +56,9 @@ type Start = NonNullable<ReadOptions['from']>;
  * about 256 KiB, so a slow loop delays nobody.
  */
 export class Reader<T extends { readonly type: 'message' }> extends Feed<T> {
+  /** @internal The messages from this number on are not queued yet. */
+  nextSeq = 0;
+
   readonly #session: Session;
   readonly #source: Source;
   readonly #make: Make<T>;
@@ -72,7 +75,6 @@ export class Reader<T extends { readonly type: 'message' }> extends Feed<T> {
   #isLagging = false;
   #hasReportedStale = false;
   #missed = 0;
-  #nextSeq = 0;
   #firstCheck: Promise<void> | undefined;
   #onEmpty = nothing;
 
@@ -136,11 +138,6 @@ export class Reader<T extends { readonly type: 'message' }> extends Feed<T> {
   /** The messages together with notices. A loop over the reader itself passes problems to `onWarning` instead. */
   events(): AsyncIterableIterator<T | Lagged | CaughtUp | Stale | Resumed, undefined> {
     return this.view(() => this.#takeEvent());
-  }
-
-  /** @internal The messages from this number on are not queued yet. */
-  get nextSeq(): number {
-    return this.#nextSeq;
   }
 
   /** @internal Whether the next event has to be waited for. */
@@ -279,7 +276,7 @@ export class Reader<T extends { readonly type: 'message' }> extends Feed<T> {
 
     const { currentOnly, liveAfter } = origin.fetch;
     this.#origin = origin;
-    this.#nextSeq = page.next;
+    this.nextSeq = page.next;
     this.#noteMissed(missed);
     for (const slot of slotsOf(page)) {
       // Nobody misses a key that was deleted before the watch began.
