@@ -6,6 +6,7 @@ import { open as openCall, retained, serve } from 'sinew';
 import { NdArray, readArrays } from 'sinew/arrays';
 import { bucket, transaction } from 'sinew/store';
 import { WebSocket } from 'ws';
+import { fromBytes, toBytes } from '../dist/arrays/dtypes.js';
 import { all, Node, open, take, until } from './nodes.js';
 
 const node = await new Node().start();
@@ -167,4 +168,32 @@ test('a view says that it lacks a value that JSON cannot hold, until the key cha
 
   await full.delete('a');
   await until(() => view.get().state === 'live');
+});
+
+test('a sender may change its array at once, and the receiver uses it without a copy', async (t) => {
+  const [caller, provider] = [open(t, node), open(t, node)];
+  let argument;
+  await serve(provider, 'copies.array', (request) => void (argument = [readArrays(request, 'any'), request.bytes]));
+
+  for (const [Data, dtype] of [
+    [Float64Array, 'float64'],
+    [Uint8Array, 'bool'],
+  ]) {
+    const array = new NdArray(new Data(1 << 20).fill(1), undefined, dtype);
+    const calling = caller.call('copies.array', array);
+    array.data.fill(0);
+    await calling;
+
+    const [{ data }, payload] = argument;
+    assert.equal(data.buffer, payload.buffer);
+    assert.deepEqual([data.length, data.includes(0)], [1 << 20, false]);
+  }
+});
+
+test('any byte but 0 is true', () => {
+  for (let at = 0; at < 7; at++) {
+    const expected = Uint8Array.from({ length: 7 }, (_, index) => +(index === at));
+    const given = expected.map((byte) => byte * 128);
+    assert.deepEqual([toBytes(given, 'bool'), fromBytes(given, 'bool')], [expected, expected]);
+  }
 });

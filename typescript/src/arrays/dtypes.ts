@@ -51,19 +51,30 @@ export const ALL_DTYPES = Object.keys(DTYPES) as Dtype[];
 export function toBytes(data: Data, dtype: Dtype): Uint8Array {
   let sent: ArrayBufferView = data;
   if (dtype === 'float16') sent = Uint16Array.from(data as Float32Array, toHalf);
-  if (dtype === 'bool') sent = (data as Uint8Array).map((byte) => +(byte > 0));
+  if (dtype === 'bool') sent = asBooleans(data as Uint8Array);
   return new Uint8Array(sent.buffer, sent.byteOffset, sent.byteLength);
 }
 
 /** @internal Reverses `toBytes`. It copies, unless the bytes are aligned and make up most of their buffer. */
-export function fromBytes(bytes: Uint8Array, dtype: Dtype): Data {
-  if (dtype === 'bool') return bytes.map((byte) => +(byte > 0));
-
+export function fromBytes(sent: Uint8Array, dtype: Dtype): Data {
+  const bytes = dtype === 'bool' ? asBooleans(sent) : sent;
   const [, size, Class] = DTYPES[dtype];
   const isUsable = bytes.byteOffset % size === 0 && bytes.length * 2 > bytes.buffer.byteLength;
   const { buffer, byteOffset, length } = (isUsable ? bytes : new Uint8Array(bytes)) as Uint8Array<ArrayBuffer>;
   if (dtype !== 'float16') return new Class(buffer, byteOffset, length / size);
   return Float32Array.from(new Uint16Array(buffer, byteOffset, length / size), fromHalf);
+}
+
+/** Each byte as 0 or 1. Most masks have no other bytes, and looking for one is much faster than a copy by element. */
+function asBooleans(bytes: Uint8Array): Uint8Array {
+  const { buffer, byteOffset, length } = bytes;
+  const words = new DataView(buffer, byteOffset, length);
+
+  let bits = 0;
+  let at = 0;
+  for (; at + 4 <= length; at += 4) bits |= words.getInt32(at, true);
+  for (; at < length; at++) bits |= words.getUint8(at);
+  return bits & 0xfefe_fefe ? bytes.map((byte) => +(byte > 0)) : bytes;
 }
 
 /** @internal The bits of the nearest float16. A tie goes to the even one. */

@@ -62,6 +62,8 @@ export function join(json: string, form: number, given: readonly object[], prefi
   const text = utf8(json);
   const unpadded = tableOf(arrays, prefix);
   const table = utf8(unpadded + ' '.repeat(-(FIXED_BYTES + text.length + unpadded.length) & 7));
+
+  // The only copy of the elements. A call sends its payload bit by bit, while the program may fill its array again.
   const out = new Writer(arrays.reduce((sum, row) => sum + sizeOf(row), FIXED_BYTES + text.length + table.length));
   out
     .bytes(Uint8Array.of(...START, form, 0, 0))
