@@ -13,6 +13,7 @@ import { textAt } from '../wire/bytes.js';
 import { type ControlOf, LAST_PING } from '../wire/control.js';
 import { ACKED, beginRun, endRun, type Entry, entrySize, REPORT, writeEntry } from '../wire/runs.js';
 import { HIGH, LOW, REQUIRE_SUBSCRIBERS, RETAIN } from '../wire/runs.js';
+import { matches, type Pause } from './pause.js';
 import type { PublishOptions, Report, Timed } from './types.js';
 
 const MAX_RUN_BYTES = 64 << 10;
@@ -73,18 +74,6 @@ export function checkEntry({ payload, headers }: Entry, welcome: Welcome): void 
   checkSize('the block of headers', headers.length, welcome.maxHeaderBytes);
 }
 
-interface Pause {
-  readonly pattern: string;
-  credit: number;
-}
-
-function matches(pause: Pause, topic: string): boolean {
-  const pattern = pause.pattern.split('.');
-  const tokens = topic.split('.');
-  const fits = pattern.at(-1) === '>' ? tokens.length >= pattern.length : tokens.length === pattern.length;
-  return fits && pattern.every((token, at) => token === tokens[at] || token === '*' || token === '>');
-}
-
 /** Publishes within the node's credit, and keeps track of what the node has confirmed. */
 export class Publisher implements Part {
   readonly #connection: Connection;
@@ -93,8 +82,6 @@ export class Publisher implements Part {
   readonly #unreachable = new Map<number, number>();
   #run: OpenRun | undefined;
   #credit = 0;
-
-  /** The patterns whose subscribers have the policy `block` and are behind, each with the bytes that may still pass. */
   #paused: Pause[] = [];
 
   /** The number of the last message. A ping has the number of the message before it, and its pong confirms that. */

@@ -5,11 +5,11 @@ import type { Connection, Part } from '../core/connection.js';
 import type { Welcome } from '../core/dial.js';
 import { Feed } from '../core/feed.js';
 import type { Link } from '../core/link.js';
-import { Queue } from '../core/queue.js';
 import { invalid, refused, SinewError } from '../errors.js';
 import { type ControlOf, POLICIES, RELEASE_030 } from '../wire/control.js';
 import { DELIVER } from '../wire/frames.js';
 import { type DeliveredRun, entryEnd, readDeliveredRun } from '../wire/runs.js';
+import { Inbox, type Unread } from './inbox.js';
 import { Message } from './message.js';
 import type { Lagged, Resumed, SubscribeOptions, Timed } from './types.js';
 
@@ -19,30 +19,8 @@ const IDLE_CREDIT_BYTES = 32 << 10;
 /** With the policy block, credit returns this often. The node would otherwise take a slow reader for stopped. */
 const READING_CREDIT_MS = 50;
 
-/** With the policy latest, unread messages are replaced once the first has waited this long. A burst loses nothing. */
-const BEHIND_MS = 50;
-
 /** With the policy latest, credit returns on arrival while the unread messages take at most this many windows. */
 const LATEST_WINDOWS = 8;
-
-const RESUMED: Resumed = { type: 'resumed' };
-
-/** A run with the part of it that the application has taken. */
-interface Unread {
-  readonly type: 'run';
-  readonly run: DeliveredRun;
-  readonly link: Link;
-  readonly expiry: number | undefined;
-  at: number;
-  taken: number;
-
-  /** With the policy latest, it is a single message: its topic with the header `key`, and when its place was taken. */
-  readonly key?: string;
-  readonly since?: number;
-
-  /** The gaps of unknown size before it. No message may move ahead of one. */
-  readonly resumptions?: number;
-}
 
 /**
  * The messages whose topics match a pattern. It goes on after a reconnect. Messages that the loop has not taken queue
@@ -60,28 +38,18 @@ export class Subscription extends Feed<Message> {
   readonly #connection: Connection;
   readonly #all: Map<number, Subscription>;
   readonly #request: Omit<ControlOf<'Subscribe'>, 'type'>;
-  readonly #queue = new Queue<Unread | Lagged | Resumed>();
+  readonly #inbox: Inbox;
   #every: number;
-  #queuedBytes = 0;
   #unreturned = 0;
   #returnedAt = 0;
   #missed = 0;
   #failure: SinewError | undefined;
 
-  /** Whether credit returns on arrival. A member's credit tells the node what it need not hand over, so it cannot. */
+  /** With the policy latest, except in a queue group, where credit tells the node what it need not hand over. */
   readonly #creditsArrivals: boolean;
 
-  /** The most bytes of unread messages. */
-  readonly #capacity: number;
-
-  /** With the policy latest: the newest unread message of each key, and the count for the next notice. */
-  readonly #newest = new Map<string | undefined, Unread>();
-  #replaced = 0;
+  /** The replaced messages that the node has yet to count. */
   #uncounted = 0;
-  #resumptions = 0;
-
-  /** A message follows each such notice, or a slow loop would get nothing but notices. */
-  #owesMessage = false;
 
   /** The user for whom the queued messages were delivered. */
   #user: object | undefined;
@@ -113,8 +81,11 @@ export class Subscription extends Feed<Message> {
       window: checkNumber('window', options.window ?? 1 << 20, 1, 8 << 20),
     };
     this.#every = this.#checkEvery(options.every ?? 0);
-    this.#creditsArrivals = options.policy === 'latest' && options.group === undefined;
-    this.#capacity = this.#request.window * (this.#creditsArrivals ? LATEST_WINDOWS : 1);
+
+    const isLatest = options.policy === 'latest';
+    this.#creditsArrivals = isLatest && options.group === undefined;
+    const capacity = this.#request.window * (this.#creditsArrivals ? LATEST_WINDOWS : 1);
+    this.#inbox = new Inbox(capacity, isLatest ? this.#onReplaced : undefined);
 
     this.#all.set(number, this);
     this.closeOn(options.signal);
@@ -161,8 +132,7 @@ export class Subscription extends Feed<Message> {
 
   /** Unsubscribes, and ends the loop. The unread messages of a queue group go to its other members. */
   override close(): Promise<void> {
-    this.#queue.clear();
-    this.#newest.clear();
+    this.#inbox.clear();
     return super.close();
   }
 
@@ -175,7 +145,7 @@ export class Subscription extends Feed<Message> {
     this.#link = link;
     this.#unreturned = 0;
     this.#followUser();
-    this.#trim();
+    this.#inbox.trim();
 
     const position = this.#node === undefined ? undefined : this.#position;
     if (this.#every > 0) link.send({ type: 'SubscribeEvery', ...this.#request, position, everyMs: this.#every });
@@ -194,23 +164,15 @@ export class Subscription extends Feed<Message> {
   /** @internal */
   deliver(run: DeliveredRun, link: Link): void {
     this.#position += run.messages;
-    this.#queuedBytes += run.bytes.length - run.start;
-    const unread: Unread = { type: 'run', run, link, expiry: link.clock.expiry, at: run.start, taken: 0 };
-    if (this.#request.policy === 'latest') this.#queueLatest(unread);
-    else this.#queue.push(unread);
+    this.#inbox.add(run, link, this.#creditsArrivals);
+    if (this.#creditsArrivals) this.#credit(run.bytes.length - run.start);
     this.wake();
   }
 
-  /** @internal Notes a gap, whose size is unknown if it is 0. Adjacent notices are merged, so they cannot pile up. */
+  /** @internal Notes a gap, whose size is unknown if it is 0. */
   lag(missed: number): void {
     this.#position += missed;
-
-    const { last } = this.#queue;
-    if (missed === 0) this.#resumptions++;
-    if (missed > 0 && this.#request.policy === 'latest') this.#replaced += missed;
-    else if (missed > 0 && last?.type === 'lagged') Object.assign(last, { missed: last.missed + missed });
-    else if (missed > 0) this.#queue.push({ type: 'lagged', missed });
-    else if (last !== RESUMED) this.#queue.push(RESUMED);
+    this.#inbox.addGap(missed);
     this.wake();
   }
 
@@ -247,29 +209,24 @@ export class Subscription extends Feed<Message> {
 
   #takeEvent(): Message | Lagged | Resumed | undefined {
     this.#followUser();
-    if (this.#newest.size > 0) this.#skipSuperseded();
 
-    const unread = this.#queue.first;
-    if (this.#replaced > 0 && !this.#owesMessage && unread !== RESUMED) {
-      const missed = this.#replaced;
-      this.#reportReplaced(0n, this.#uncounted);
-      this.#missed += missed;
-      this.#replaced = this.#uncounted = 0;
-      this.#owesMessage = unread !== undefined;
-      return { type: 'lagged', missed };
+    const notice = this.#inbox.takeNotice();
+    if (notice) {
+      this.#missed += notice.type === 'lagged' ? notice.missed : 1;
+      if (this.#uncounted > 0) this.#reportReplaced(0n, this.#uncounted);
+      this.#uncounted = 0;
+      return notice;
     }
 
-    this.#owesMessage = false;
+    const unread = this.#inbox.first;
     if (unread?.type !== 'run') {
-      if (!unread && this.#unreturned >= IDLE_CREDIT_BYTES) this.#returnCredit();
-      if (unread) this.#missed += unread.type === 'lagged' ? unread.missed : 1;
-      this.#queue.shift();
-      return unread;
+      if (this.#unreturned >= IDLE_CREDIT_BYTES) this.#returnCredit();
+      return undefined;
     }
 
     // Adjacent expired runs make one gap.
     let missed = 0;
-    for (let next = this.#queue.first; next?.type === 'run' && isExpired(next); next = this.#queue.first) {
+    for (let next = this.#inbox.first; next?.type === 'run' && isExpired(next); next = this.#inbox.first) {
       const messages = next.run.messages - next.taken;
       missed += messages;
 
@@ -285,60 +242,30 @@ export class Subscription extends Feed<Message> {
     return message;
   }
 
-  /** Queues each message alone. A replacement keeps the place of the old message, so that a busy key gets its turn. */
-  #queueLatest(whole: Unread): void {
-    const { run } = whole;
-    const resumptions = this.#resumptions;
+  /** Drops what was delivered for a former user. The next confirmation notes the gap. */
+  #followUser(): void {
+    const { user } = this.#connection;
+    if (user === this.#user) return;
 
-    for (let at = run.start, taken = 0; taken < run.messages; taken++) {
-      const bytes = run.bytes.subarray(0, entryEnd(run.bytes, at));
-      const header = new Message(run, at, taken).rawHeaders.find(([name]) => name === 'key');
-      const key = `${run.topic} ${header?.[1].join() ?? ''}`;
-      const single = { ...whole, run: { ...run, bytes, messages: taken + 1 }, at, taken, key, resumptions };
-      at = bytes.length;
-
-      const old = this.#newest.get(key);
-      if (this.#creditsArrivals && old?.resumptions === resumptions && this.#isBehind()) {
-        this.#queuedBytes -= old.run.bytes.length - old.at;
-        this.#countReplaced(old);
-        Object.assign(old, single);
-      } else {
-        const unread = { ...single, since: now() };
-        this.#newest.set(key, unread);
-        this.#queue.push(unread);
-      }
-    }
-
-    this.#skipSuperseded();
-    if (this.#creditsArrivals) this.#credit(run.bytes.length - run.start);
+    this.#user = user;
+    this.#inbox.clear();
   }
 
-  /** Replacing also begins at half the capacity, because no newer message arrives once the credit has stopped. */
-  #isBehind(): boolean {
-    const since = (this.#queue.first as Unread | undefined)?.since ?? 0;
-    return this.#queuedBytes > this.#capacity / 2 || now() - since >= BEHIND_MS;
+  /** Takes the first run's messages up to the offset `end`. */
+  #advance(unread: Unread, messages: number, end: number): void {
+    const { run, link, at } = unread;
+    this.#inbox.takeMessages(unread, messages, end);
+    if (unread.taken === run.messages && run.ack !== 0) link.send({ type: 'DeliverAck', token: BigInt(run.ack) });
+
+    // A WebSocket cannot stop reading. So only credit for what the application has taken bounds the memory.
+    this.#credit(link === this.#link && !this.#creditsArrivals ? end - at : 0);
   }
 
-  /** If the loop is behind, drops the first messages whose key has a newer one further back. */
-  #skipSuperseded(): void {
-    if (!this.#isBehind()) return;
-
-    for (
-      let old = this.#queue.first;
-      old?.type === 'run' && this.#newest.get(old.key) !== old;
-      old = this.#queue.first
-    ) {
-      // This settles the token, so the node ignores the confirmation that follows.
-      this.#countReplaced(old);
-      this.#advance(old, 1, old.run.bytes.length);
-    }
-  }
-
-  #countReplaced({ run, link }: Unread): void {
-    this.#replaced++;
+  readonly #onReplaced = ({ run, link, at }: Unread): void => {
     if (run.ack !== 0 && link === this.#link) this.#reportReplaced(BigInt(run.ack), 1);
     else this.#uncounted++;
-  }
+    this.#credit(link === this.#link && !this.#creditsArrivals ? run.bytes.length - at : 0);
+  };
 
   /** A node of release 0.2.0 can settle a token only as expired. */
   #reportReplaced(token: bigint, messages: number): void {
@@ -346,50 +273,15 @@ export class Subscription extends Feed<Message> {
     if (isUnderstood || token) this.#link?.send({ type: isUnderstood ? 'Replaced' : 'Expired', token, messages });
   }
 
-  /** Drops what was delivered for a former user. The next confirmation notes the gap. */
-  #followUser(): void {
-    const { user } = this.#connection;
-    if (user === this.#user) return;
-
-    this.#user = user;
-    this.#queue.clear();
-    this.#newest.clear();
-    this.#queuedBytes = this.#replaced = 0;
-  }
-
-  /** Takes the first run's messages up to the offset `end`. */
-  #advance(unread: Unread, messages: number, end: number): void {
-    const { run, link, at } = unread;
-    unread.taken += messages;
-    unread.at = end;
-    this.#queuedBytes -= unread.at - at;
-
-    if (unread.taken === run.messages) {
-      this.#shift();
-      if (run.ack !== 0) link.send({ type: 'DeliverAck', token: BigInt(run.ack) });
-    }
-
-    // A WebSocket cannot stop reading. So only credit for what the application has taken bounds the memory.
-    this.#credit(link === this.#link && !this.#creditsArrivals ? end - at : 0);
-  }
-
-  #shift(): Unread | Lagged | Resumed | undefined {
-    const first = this.#queue.shift();
-    if (first?.type === 'run' && first.key && this.#newest.get(first.key) === first) this.#newest.delete(first.key);
-    return first;
-  }
-
   #credit(bytes: number): void {
     const { window, group, policy } = this.#request;
     this.#unreturned += bytes;
 
     if (this.#creditsArrivals) {
-      // A single message always fits, so that the next one can replace it.
-      const hasRoom = this.#queuedBytes <= this.#capacity || this.#queue.length < 2;
-      if (hasRoom && this.#unreturned >= Math.min(window / 2, IDLE_CREDIT_BYTES)) this.#returnCredit();
+      if (this.#inbox.hasRoom && this.#unreturned >= Math.min(window / 2, IDLE_CREDIT_BYTES)) this.#returnCredit();
     } else if (this.#unreturned >= window / 2) this.#returnCredit();
     else if (group !== undefined) this.#link?.beforeFlush(this.#returnCredit);
-    else if (policy === 'block' && this.#queue.first && now() - this.#returnedAt >= READING_CREDIT_MS) {
+    else if (policy === 'block' && this.#inbox.first && now() - this.#returnedAt >= READING_CREDIT_MS) {
       this.#returnedAt = now();
       this.#returnCredit();
     }
@@ -400,26 +292,6 @@ export class Subscription extends Feed<Message> {
     this.#unreturned = 0;
     if (bytes > 0) this.#link?.send({ type: 'DeliverCredit', subscription: this.#request.subscription, bytes });
   };
-
-  /** Each link brings a new window. So of the earlier links, at most the capacity stays, and the rest becomes a gap. */
-  #trim(): void {
-    let missed = 0;
-    let hasResumed = false;
-    while (this.#queuedBytes > this.#capacity) {
-      const oldest = this.#shift();
-      if (oldest?.type === 'run') {
-        this.#queuedBytes -= oldest.run.bytes.length - oldest.at;
-        missed += oldest.run.messages - oldest.taken;
-      } else if (oldest?.type === 'lagged') {
-        missed += oldest.missed;
-      } else {
-        hasResumed = true;
-      }
-    }
-
-    if (hasResumed) this.#queue.unshift(RESUMED);
-    if (missed > 0) this.#queue.unshift({ type: 'lagged', missed });
-  }
 
   #checkEvery(every: number): number {
     if (every === 0) return 0;
