@@ -82,7 +82,7 @@ impl<'a> DeliverHeader<'a> {
         let instance = cursor.u64()?;
         let publisher = PeerId::from_public_key(cursor.array()?);
         let topic = cursor.str(usize::from(topic_len), "topic")?;
-        let entries = entries.unwrap_or(cursor.rest());
+        let entries = entries.unwrap_or_else(|| cursor.rest());
         if !flags.contains(Flags::PACKED) && entries.len() != entries_len as usize {
             return Err(DecodeError::invalid("entries length", "is not what the frame holds"));
         }
