@@ -222,7 +222,8 @@ fn compare(seed: u64) -> BTreeSet<&'static str> {
             }
             _ => {
                 assert_eq!((gain.flatten(), conflict), (None, None), "{context}");
-                model.logins.extend(gain.and(settings(&operation)).map(|(config, _)| (config.name.clone(), login)));
+                let gained = settings(&operation).filter(|_| gain.is_some());
+                model.logins.extend(gained.map(|(config, _)| (config.name.clone(), login)));
                 model.note(&operation);
             }
         }
