@@ -64,7 +64,7 @@ enum Socket {
     #[cfg(unix)]
     Unix {
         bound: crate::unix::Bound,
-        identity: Identity,
+        identity: Box<Identity>,
         binding: Binding,
     },
     Memory(memory::Bound),
@@ -184,7 +184,7 @@ impl Listener {
             #[cfg(unix)]
             Address::Unix(path) => {
                 let bound = crate::unix::bind(path)?;
-                (Socket::Unix { bound, identity: identity.clone(), binding: Binding::None }, address.clone())
+                (Socket::Unix { bound, identity: Box::new(identity.clone()), binding: Binding::None }, address.clone())
             }
             #[cfg(not(unix))]
             Address::Unix(_) => return Err(BindError::Unsupported(address.clone())),
@@ -231,7 +231,7 @@ impl Listener {
     #[cfg(unix)]
     pub fn bind_for_nodes(path: &std::path::Path, identity: &Identity, config: &LinkConfig) -> Result<Self, BindError> {
         let bound = crate::unix::bind(path)?;
-        let socket = Socket::Unix { bound, identity: identity.clone(), binding: Binding::Processes };
+        let socket = Socket::Unix { bound, identity: Box::new(identity.clone()), binding: Binding::Processes };
         Ok(Self::new(socket, Address::Unix(path.to_owned()), config))
     }
 
@@ -253,7 +253,8 @@ impl Listener {
             let address = local_socket::address_of(port);
             let bound = crate::unix::bind_abstract(&local_socket::path_of(port));
             let bound = bound.map_err(|error| BindError::from_io(&address, error))?;
-            let socket = Socket::Unix { bound, identity: identity.clone(), binding: Binding::Local(Process::this()) };
+            let socket =
+                Socket::Unix { bound, identity: Box::new(identity.clone()), binding: Binding::Local(Process::this()) };
             Ok(Self::new(socket, address, &self.config))
         };
         ports.map(bind).collect()
@@ -390,7 +391,7 @@ impl Socket {
             Self::Unix { bound, identity, binding } => {
                 let stream = bound.accept().await?;
                 let remote = crate::unix::name_of_peer(&stream);
-                (Attempt::Unix { stream, identity: identity.clone(), binding: *binding }, remote)
+                (Attempt::Unix { stream, identity: Identity::clone(identity), binding: *binding }, remote)
             }
             Self::Memory(bound) => {
                 let pipe = bound.accept().await.ok_or(AcceptError::Closed)?;
