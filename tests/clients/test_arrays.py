@@ -7,9 +7,9 @@ import nats
 import pytest
 from nats.js.errors import APIError
 
-from mqtt_client import Client
+from mqtt_client import V5, Client
 from nats_support import connect, curl, settle
-from nodes import HERE, PATIENCE, Node
+from nodes import HERE, PATIENCE, Node, Nodes, wait_until
 
 __all__ = ["connect"]
 
@@ -81,7 +81,8 @@ def test_listings_have_a_key_that_json_cannot_hold(mesh: list[Node], name: str) 
     assert [row["arrays"] for row in curl(node, f"/streams/{name}/messages").json()["messages"]] == [True, True]
     assert b"infinity" in node.sinew("kv", "history", f"{name}/mask").stdout
     assert curl(node, f"/kv/{name}/alone").body == LISTS
-    assert curl(node, f"/kv/{name}/mask").status == 406
+    refused = curl(node, f"/kv/{name}/mask")
+    assert (refused.status, "etag" in refused.headers) == (406, True)
 
 
 def test_a_replay_without_a_message_does_not_pass_for_complete(mesh: list[Node], name: str) -> None:
@@ -108,3 +109,20 @@ def test_a_retained_value_that_json_cannot_hold_names_the_cause(mesh: list[Node]
     assert b"infinity" in done.stderr
     assert b"cut off" not in done.stderr
     assert b"unreadable" in curl(mesh[0], f"/peek?topic={name}").body
+
+
+def test_an_mqtt_replay_reports_a_message_that_json_cannot_hold(nodes: Nodes, mqtt: Callable[..., Client]) -> None:
+    node = nodes.node("--set=mqtt.offline_messages=3")
+    node.sinew("stream", "create", "cmd")
+    device = mqtt(node, V5, "device", clean=False, SessionExpiryInterval=600)
+    device.subscribe("cmd/#", 1)
+    device.disconnect()
+    wait_until(lambda: node.metric("sinew_mqtt_offline_sessions") == 1, "the session is offline")
+
+    publish(node, "cmd.a", "mask", "--level=durable")
+    publish(node, "cmd.a", "alone", "--level=durable", "--count=10")
+
+    device = mqtt(node, V5, "device", clean=False, SessionExpiryInterval=600)
+    messages = [device.next() for _ in range(10)]
+    assert [message.payload for message in messages] == [LISTS] * 10
+    assert ("Sinew-Gap", "unknown") in messages[0].properties.UserProperty
