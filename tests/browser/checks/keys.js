@@ -1,6 +1,7 @@
 // The console's editor of keys changes only what the user has changed.
 
 import assert from 'node:assert/strict';
+import { readFileSync } from 'node:fs';
 
 import { click, fact, picture, press, see } from './console.js';
 
@@ -55,6 +56,10 @@ export async function keyExpiry({ page, realm }) {
 
 export async function uneditableKeys({ page, realm }) {
   const keys = { logo: [Uint8Array.of(255, 0), 'This value is binary'], letter: ['a\r\nb', 'carriage returns'], signed: ['x', 'would damage a header', '?header=Signature=a%01b'] };
+  for (const [sample, reason] of [['alone', 'into plain lists'], ['mask', 'NaN or infinity']]) {
+    const payload = readFileSync(new URL(`../../../crates/base/wire/tests/wire/stored/arrays-1/${sample}`, import.meta.url));
+    keys[sample] = [payload, reason, '?header=Sinew-Kind=arrays'];
+  }
   for (const [key, [value, , query = '']] of Object.entries(keys)) await realm.api('PUT', `/kv/files/l.${key}${query}`, value);
   await realm.api('PUT', '/kv/files/other', 'x');
   await page.goto(`${realm.http(1)}/#/buckets/files`);
