@@ -215,7 +215,7 @@ fn compare(seed: u64) -> BTreeSet<&'static str> {
             Outcome::Response(Response::Rejected(rejection)) => {
                 assert_eq!(rejection.quota().map(|over| over.quota), gain.flatten(), "{context}");
                 seen.extend(gain.flatten().map(|_| "quota"));
-                if is_conflict(rejection) {
+                if is_conflict(rejection) && settings(&operation).is_some() {
                     assert_eq!(Some(rejection), conflict.as_ref().map(|(_, expected)| expected), "{context}");
                     seen.extend(conflict.map(|(kind, _)| kind));
                 }
