@@ -87,6 +87,8 @@ impl From<ReplyFrame<'_>> for RawReply {
 impl RawReply {
     /// Converts the reply for the application. `front` is the part of the body that arrived in earlier frames.
     pub(crate) fn result(mut self, procedure: &str, front: Bytes, limit: usize) -> Result<Reply, CallError> {
+        // Any other reply has a reason as its body, and `front` is then an item or a result that was cut off.
+        let front = if matches!(self.status, Status::Ok | Status::Application) { front } else { Bytes::new() };
         if front.len() + self.body.len() > limit {
             return Err(CallError::ResultTooLarge { limit });
         }
@@ -126,4 +128,21 @@ pub(crate) fn failure(procedure: &str, status: Status, code: u16, retry_after_ms
 /// Decodes an untrusted text and limits its length.
 fn text(body: &[u8]) -> String {
     String::from_utf8_lossy(&body[..body.len().min(MAX_TEXT)]).into_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_providers_own_answer_continues_earlier_frames() {
+        let error = |status| {
+            let reply = RawReply::from(ReplyFrame::failure(0, status, "end"));
+            reply.result("p", Bytes::from_static(b"front "), 100).expect_err("has failed")
+        };
+
+        assert!(matches!(error(Status::Application), CallError::Application { body, .. } if body == "front end"));
+        assert!(matches!(error(Status::Unknown), CallError::Unknown(text) if text == "end"));
+        assert!(matches!(error(Status::Panicked), CallError::Panicked(text) if text == "end"));
+    }
 }
