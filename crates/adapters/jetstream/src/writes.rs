@@ -53,12 +53,11 @@ pub(crate) struct Acks {
 }
 
 impl Acks {
-    fn is_unawaited(&self) -> bool {
-        self.verdict == Verdict::Done && self.inboxes.is_empty()
-    }
-
     fn may_wait(&self, port: &Port) -> bool {
-        self.is_unawaited() && port.is_leased_ahead(&self.name) && self.since.elapsed() < GATHER_TIME
+        self.verdict == Verdict::Done
+            && self.inboxes.is_empty()
+            && port.is_leased_ahead(&self.name)
+            && self.since.elapsed() < GATHER_TIME
     }
 
     pub(crate) fn operation(&self, consumer: ConsumerRef) -> Operation {
@@ -301,10 +300,8 @@ impl Writes {
         self.seal(None);
         let Some(acks) = self.acks.take() else { return };
         let operation = port.recall(&acks.name).flatten().map(|consumer| acks.operation(ConsumerRef::clone(&consumer)));
-        let is_unawaited = acks.is_unawaited();
         let tag = self.queued(Tag::Acks(acks));
         match operation {
-            Some(operation) if is_unawaited => self.writer.push_unawaited(operation, tag),
             Some(operation) => self.writer.push(operation, Bytes::new(), tag),
             None => self.writer.mark(tag, Bytes::new()),
         }

@@ -327,14 +327,6 @@ impl Log {
         pushed.map(drop)
     }
 
-    /// Somebody now waits for the [unawaited](Proposal::Unawaited) items, so they start a batch at once.
-    pub(crate) fn hurry(&self) {
-        let is_earlier = self.shared.proposals.lock().hurry();
-        if is_earlier {
-            self.shared.wake.notify_one();
-        }
-    }
-
     /// Waits until a proposal in this lane would not fail with [`LogError::Busy`]. Cancel safe.
     pub async fn room(&self, lane: Lane) {
         loop {

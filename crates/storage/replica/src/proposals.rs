@@ -21,18 +21,13 @@ const MAX_ITEM: usize = 20 << 20;
 /// With the four batches in flight, about 56 MiB are uncommitted at most.
 const QUEUE_BYTES: usize = 48 << 20;
 
-/// How long items that nobody awaits may wait for another one, whose sync they then share.
-const UNAWAITED_MS: u64 = 10;
-
-/// Whether an item needs free disk space, and a batch at once.
+/// Whether an item needs free disk space.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Proposal {
     /// Messages. They are refused when the disks are full.
     Data,
     /// Acknowledgements, deletes and settings. They may use the disks' reserve.
     Control,
-    /// Like `Control`, but nobody waits for it. It joins the next batch, and starts one only after 10 ms.
-    Unawaited,
 }
 
 /// A source whose items keep their order. Two sources with the same number only share their turn.
@@ -82,12 +77,10 @@ pub(crate) struct Proposals {
     /// The start of the item that has left last.
     now: u64,
     arrivals: u64,
-    /// When the waiting items are to start a batch. `None` if all are unawaited, until [`Proposals::due`] is called.
-    due: Option<u64>,
 }
 
 impl Proposals {
-    /// Returns whether the next batch is now due earlier.
+    /// Returns whether the queue was empty.
     pub(crate) fn push(&mut self, item: &[u8], kind: Proposal, turn: Turn) -> Result<bool> {
         if self.term.is_none() {
             return Err(LogError::NotLeader);
@@ -109,17 +102,7 @@ impl Proposals {
         self.arrivals += 1;
         let arrival = self.arrivals;
         self.waiting.push(Reverse(Waiting { start, arrival, lane: turn.lane, weight, item: item.into() }));
-        Ok(if kind == Proposal::Unawaited { self.waiting.len() == 1 } else { self.hurry() })
-    }
-
-    /// Makes the waiting items due at once. Returns whether that is a change.
-    pub(crate) fn hurry(&mut self) -> bool {
-        !self.waiting.is_empty() && self.due.replace(0) != Some(0)
-    }
-
-    /// The time at which the waiting items, if there are any, are to start a batch.
-    pub(crate) fn due(&mut self, now_ms: u64) -> Option<u64> {
-        (!self.waiting.is_empty()).then(|| *self.due.get_or_insert(now_ms + UNAWAITED_MS))
+        Ok(self.waiting.len() == 1)
     }
 
     /// A lane grows only while it is smaller than the free room, so that a flood leaves room for the others.
@@ -143,7 +126,6 @@ impl Proposals {
             (self.now, weight) = (next.start, weight + next.weight);
             items.push(next.item);
         }
-        self.due = (!self.waiting.is_empty()).then_some(0);
         (!items.is_empty()).then(|| items.concat().into())
     }
 
@@ -199,25 +181,6 @@ mod tests {
         queue.push(&[4], Proposal::Control, Turn { lane: Lane(1), after: Some(Lane(0)), entries: 1 }).unwrap();
         push(&mut queue, 1, &[5], 1).unwrap();
         assert_eq!(queue.take().unwrap(), [1, 2, 3, 4, 5].as_slice());
-    }
-
-    #[test]
-    fn unawaited_items_wait_for_another_one_or_for_the_deadline_of_the_first() {
-        let mut queue = leading();
-        let turn = Turn { lane: Lane(0), after: None, entries: 1 };
-        for (now, wakes) in [(100, true), (105, false)] {
-            assert_eq!(queue.push(&[1], Proposal::Unawaited, turn), Ok(wakes));
-            assert_eq!(queue.due(now), Some(100 + UNAWAITED_MS));
-        }
-
-        assert_eq!(push(&mut queue, 0, &[2], 1), Ok(true));
-        assert_eq!(queue.due(106), Some(0));
-        assert_eq!(queue.take().unwrap(), [1, 1, 2].as_slice());
-        assert_eq!((queue.hurry(), queue.due(107)), (false, None));
-
-        queue.push(&[3], Proposal::Unawaited, turn).unwrap();
-        assert_eq!(queue.due(200), Some(200 + UNAWAITED_MS));
-        assert_eq!((queue.hurry(), queue.due(201)), (true, Some(0)));
     }
 
     #[test]

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use sinew_connection::clock;
 use sinew_store::{Kind, Write};
 use sinew_stream::OWNERS_FORMAT;
@@ -97,10 +98,7 @@ impl Task {
         self.tick();
         while !stop.is_cancelled() {
             let wake_tick = last_tick + 1 + self.idle_ticks();
-            // A batch that is due already waits for an event, such as the end of a write.
-            let batch_due = self.shared.proposals.lock().due(self.core.now).filter(|due| *due > self.core.now);
-            let wake_ms = batch_due.unwrap_or(u64::MAX).min(wake_tick * TICK_MS);
-            let deadline = (self.started + Duration::from_millis(wake_ms)).into();
+            let deadline = (self.started + Duration::from_millis(wake_tick * TICK_MS)).into();
             if timer.deadline() != deadline {
                 timer.as_mut().reset(deadline);
             }
@@ -315,13 +313,11 @@ impl Task {
             self.timekeeper.is_due(&self.core)
                 || self.application.next_due().is_some_and(|due| due <= self.core.log_time())
         };
-        let is_wanted = self.shared.proposals.lock().due(self.core.now).is_some_and(|due| due <= self.core.now);
-        let starts = is_wanted || (check_due && self.core.unapplied() == 0 && is_due());
-        if !starts {
+        let queued = self.shared.proposals.lock().take();
+        let Some(batch) = queued.or_else(|| (check_due && self.core.unapplied() == 0 && is_due()).then(Bytes::new))
+        else {
             return false;
-        }
-
-        let batch = self.shared.proposals.lock().take().unwrap_or_default();
+        };
         // A reader that starts at a time would miss a message that is dated before its publish.
         self.read_clocks();
         let batch = self.timekeeper.add_reading(&self.core, batch);

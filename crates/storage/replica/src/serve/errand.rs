@@ -179,8 +179,6 @@ impl Interim {
 pub(super) struct Reply {
     id: u64,
     to: Option<mpsc::Sender<(u64, Answer)>>,
-    /// No client waits for the answer. Only a leader on this node learns that.
-    pub(super) is_unawaited: bool,
 }
 
 impl Reply {
@@ -191,7 +189,7 @@ impl Reply {
 
     /// The channel must have room for all open errands of its owner.
     pub(super) fn new(id: u64, to: &mpsc::Sender<(u64, Answer)>) -> Self {
-        Self { id, to: Some(to.clone()), is_unawaited: false }
+        Self { id, to: Some(to.clone()) }
     }
 
     pub(super) fn interim(&self) -> Interim {

@@ -180,14 +180,6 @@ impl Executor {
             Some(Operation::Release { consumer, worker, .. } | Operation::Disconnect { consumer, worker, .. }) => {
                 self.pulls.cancel(consumer, *worker)
             }
-            Some(Operation::Ack { consumer, .. }) if reply.is_unawaited => {
-                self.local.propose_for(&item, entries, reply);
-                // It may free a message for a waiting pull. A pull that begins to wait later hurries it by itself.
-                if self.pulls.any_waits(consumer) {
-                    self.local.log.hurry();
-                }
-                return;
-            }
             _ => {}
         }
         self.local.propose_for(&item, entries, reply);

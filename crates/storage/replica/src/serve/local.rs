@@ -151,12 +151,8 @@ impl Local {
 
     /// Proposes an item, and answers with its outcome.
     pub(super) fn propose_for(&self, item: &Item, entries: &[u8], reply: Reply) {
-        let kind = match kind_of(item, entries) {
-            Proposal::Control if reply.is_unawaited => Proposal::Unawaited,
-            kind => kind,
-        };
         let mut proposed = self.proposed.lock();
-        let mut submitted = self.submit(&mut proposed, item, entries, kind, turn_of(item));
+        let mut submitted = self.submit(&mut proposed, item, entries, kind_of(item, entries), turn_of(item));
 
         // Reading the tables is worth it only on full disks. The state must not be locked after the proposed items.
         if matches!(submitted, Err(LogError::DiskFull))

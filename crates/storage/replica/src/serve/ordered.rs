@@ -60,8 +60,6 @@ pub(super) struct Write<T> {
     /// The client's login, if the write sets a schedule.
     pub(super) owner: Option<Box<ScheduleOwner>>,
     pub(super) created: Instant,
-    /// No client waits for its response, so it may wait for the sync of another write.
-    pub(super) is_unawaited: bool,
     patience: Patience,
     /// The errand of the copy that is under way.
     errand: Option<u64>,
@@ -79,7 +77,6 @@ impl<T> Write<T> {
             entries,
             owner: None,
             created: clock::now(),
-            is_unawaited: false,
             patience,
             errand: None,
             in_doubt_since: None,
@@ -199,8 +196,6 @@ impl<T> OrderedWriter<T> {
         let end = self.writes.len().min(self.max_open - 1);
         while self.sent < end {
             if self.writes[self.sent].response.is_some() {
-                // It is returned only after the earlier writes, so now somebody waits for these.
-                self.context.local.log.hurry();
                 self.sent += 1;
                 continue;
             }
@@ -216,12 +211,8 @@ impl<T> OrderedWriter<T> {
 
             let errand = self.round << ROUND_SHIFT | (count as u64 - 1) << NUMBER_BITS | number;
             self.writes.range_mut(self.sent..self.sent + count).for_each(|write| write.errand = Some(errand));
-
-            // Later writes must not have to wait for room behind unawaited ones.
-            let mut reply = Reply::new(errand, &self.answers);
-            reply.is_unawaited = count == 1 && self.writes[self.sent].is_unawaited && self.sent < self.max_open / 2;
             self.sent += count;
-            self.context.router.send(Errand::Propose(item), entries, reply);
+            self.context.router.send(Errand::Propose(item), entries, Reply::new(errand, &self.answers));
         }
     }
 

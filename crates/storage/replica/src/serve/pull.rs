@@ -53,10 +53,6 @@ impl Pulls {
         OpenPull { pulls: Arc::clone(self), local: Arc::clone(local), group: Some(group), pull, cancelled, reserved: 0 }
     }
 
-    pub(super) fn any_waits(&self, consumer: &ConsumerRef) -> bool {
-        self.groups.lock().get(&key(consumer)).is_some_and(|group| !group.waiting.lock().is_empty())
-    }
-
     /// After this, the worker's waiting pull is not proposed.
     pub(super) fn cancel(&self, consumer: &ConsumerRef, worker: u64) {
         if let Some(group) = self.groups.lock().get(&key(consumer))
@@ -155,9 +151,6 @@ impl OpenPull {
                 }
                 Supply::Messages(_) => {}
             }
-
-            // An acknowledgement may free a message, or make room for one.
-            self.local.log.hurry();
             let _never_closed = changes.changed().await;
         }
     }

@@ -77,16 +77,7 @@ impl<T> Writer<T> {
 
     /// Queues an operation. The caller must have validated its entries. Live subscribers get them once they are stored.
     pub fn push(&mut self, operation: Operation, entries: Bytes, tag: T) {
-        let write = self.prepare(Body::Operation(operation), entries, None, tag);
-        self.writes.push(write);
-    }
-
-    /// Queues an acknowledgement whose client does not wait for it. On the leader's node it shares the sync of the next
-    /// write, unless a pull or a [mark](Self::mark) waits for it, or 10 ms pass.
-    pub fn push_unawaited(&mut self, acknowledgement: Operation, tag: T) {
-        let mut write = self.prepare(Body::Operation(acknowledgement), Bytes::new(), None, tag);
-        write.is_unawaited = true;
-        self.writes.push(write);
+        self.add(Body::Operation(operation), entries, None, tag);
     }
 
     /// Queues plain publishes, which live subscribers have got already. They wait for the store without a deadline,
@@ -106,19 +97,17 @@ impl<T> Writer<T> {
         };
 
         self.plain_bytes += weight_of(&entries);
-        let write = self.prepare(Body::Operation(operation), entries, Some(share), tag);
-        self.writes.push(write);
+        self.add(Body::Operation(operation), entries, Some(share), tag);
         true
     }
 
     /// Queues a tag that is returned after the earlier writes. It has a response only if those took more than 15 s.
     /// `held` is the memory that it holds.
     pub fn mark(&mut self, tag: T, held: Bytes) {
-        let write = self.prepare(Body::Mark, held, None, tag);
-        self.writes.push(write);
+        self.add(Body::Mark, held, None, tag);
     }
 
-    fn prepare(&mut self, body: Body, entries: Bytes, share: Option<IntakeShare>, tag: T) -> Write<Pending<T>> {
+    fn add(&mut self, body: Body, entries: Bytes, share: Option<IntakeShare>, tag: T) {
         let is_endless = share.is_some() && !Bug::PlainPublishGivenUp.is_planted();
         let patience = if is_endless { Patience::Endless } else { Patience::Limited };
 
@@ -136,7 +125,7 @@ impl<T> Writer<T> {
                 Err(denied) => write.refuse(denied),
             }
         }
-        write
+        self.writes.push(write);
     }
 
     /// Sends what was queued. The more that is, the less each write costs.

@@ -17,7 +17,6 @@ mod process;
 mod setup;
 mod sites;
 mod trace;
-mod unawaited;
 mod wires;
 mod world;
 
