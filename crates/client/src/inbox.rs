@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 
 use crate::error::messages::SubscribeError;
 use crate::latest::{Dues, Latest};
-use crate::received::RunData;
+use crate::received::{InboxItem, RunData};
 use crate::standing::{Phase, Standing};
 
 /// The options that a subscription sends to the node.
@@ -35,14 +35,6 @@ impl SubscribeOptions {
         }
         every.try_into().map_err(|_| SubscribeError::Interval(every))
     }
-}
-
-/// An entry in a subscription's queue.
-#[derive(Debug)]
-pub(crate) enum InboxItem {
-    Run(Arc<RunData>),
-    Lagged(u64),
-    Resumed,
 }
 
 /// The properties of a link that a subscription needs.

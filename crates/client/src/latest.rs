@@ -17,8 +17,7 @@ use sinew_topic::Topic;
 use sinew_wire::entry::Entries;
 use sinew_wire::{Control, Headers};
 
-use crate::inbox::InboxItem;
-use crate::received::RunData;
+use crate::received::{InboxItem, RunData};
 
 /// The reader is behind once an item has waited this long. Until then nothing is replaced, because a link delivers in
 /// bursts, and a fast reader should lose nothing to that.

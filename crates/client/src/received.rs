@@ -13,6 +13,14 @@ use sinew_wire::{Headers, PeerId, encode_header};
 
 use crate::error::messages::PublishError;
 
+/// An entry in a subscription's queue.
+#[derive(Debug)]
+pub(crate) enum InboxItem {
+    Run(Arc<RunData>),
+    Lagged(u64),
+    Resumed,
+}
+
 /// A received run, validated and copied once.
 #[derive(Debug)]
 pub(crate) struct RunData {

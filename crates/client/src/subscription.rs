@@ -14,8 +14,8 @@ use crate::client::Client;
 use crate::clock::deadline_in;
 use crate::error::messages::SubscribeError;
 use crate::events::ConnectionEvent;
-use crate::inbox::{Inbox, InboxItem, InboxPoll, Membership};
-use crate::received::{Message, Run, RunData};
+use crate::inbox::{Inbox, InboxPoll, Membership};
+use crate::received::{InboxItem, Message, Run, RunData};
 use crate::standing::Phase;
 use crate::state::{LinkPhase, Shared};
 

@@ -22,8 +22,9 @@ use super::reader::{ReadEvent, Reader, first_fetch};
 use super::scope::scope_of;
 use super::staleness::check_copy;
 use crate::client::Client;
+use crate::error::messages::PublishError;
+use crate::json;
 use crate::publisher::marked_entry;
-use crate::{PublishError, json};
 
 /// A stream that keeps the last values of each key. A key has the form of a topic, such as `lamp.7`.
 ///
